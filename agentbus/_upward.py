@@ -20,6 +20,7 @@ _EXPORTS = {
     # Features of higher layers.
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
+    "agentbus.monitoring._tracing": ("spans",),
     "agentbus.storage.leases._locks": ("RealmLocks",),
     "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from .conversations.sessions import session as session
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
+    from .monitoring._tracing import spans as spans
     from .storage.leases._locks import RealmLocks as RealmLocks
     from .storage.turns._client import DurableRpc as DurableRpc
     from .storage.turns._client import cancel as cancel

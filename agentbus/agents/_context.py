@@ -51,6 +51,12 @@ class Delivery:
     late: bool = False
 
 
+class DerivedTrace(str):
+    """The traceparent of a handler's span, if receivers can derive it. Messages do not carry it."""
+
+    __slots__ = ()
+
+
 class Context(Speaker):
     """Describes the message that a behavior is handling, and sends further messages. Every handler receives one.
 
@@ -370,7 +376,7 @@ class Context(Speaker):
         if not is_traceparent(traceparent):
             return self
         traced = copy(self)
-        traced._trace = traceparent
+        traced._trace = traceparent[:]  # a plain string, not a `DerivedTrace`
         return traced
 
     def speaking_as(self, name: str) -> Context:
@@ -402,7 +408,9 @@ class Context(Speaker):
         if inbound is None:
             return 0, self._trace
         cause = inbound.caused(self._index)
-        return inbound.frame.hops + 1, cause._replace(trace=self._trace) if self._trace else cause
+        if self._trace and type(self._trace) is not DerivedTrace:
+            cause = cause._replace(trace=self._trace)
+        return inbound.frame.hops + 1, cause
 
     def _remaining_s(self) -> float | None:
         inbound = self._inbound

@@ -8,6 +8,7 @@ for every behavior.
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
@@ -18,11 +19,31 @@ from .._backoff import backoff_s
 from .._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..messaging._serialization import full_name
+from ._behavior_specs import OnSpec, RpcSpec
 from ._context import Context
+from ._host_protocols import AgentView
 
 Handler = Callable[[Any, Context], Awaitable[Message | None]]
 """The type of every handler. It takes a message and its context, and returns a reply or None."""
 Middleware = Callable[[Handler], Handler]
+
+
+class BehaviorMiddleware(ABC):
+    """A middleware that adapts to each behavior, or leaves it out at no cost."""
+
+    @abstractmethod
+    def __call__(self, handler: Handler) -> Handler:
+        """Wraps a handler whose behavior is not known."""
+
+    @abstractmethod
+    def for_behavior(self, host: AgentView, spec: OnSpec | RpcSpec) -> Middleware | None:
+        """Returns the middleware for one behavior, or None if it needs none."""
+
+
+def adapted(middleware: Sequence[Middleware], host: AgentView, spec: OnSpec | RpcSpec) -> list[Middleware]:
+    """Returns the middleware that applies to one behavior."""
+    found = (each.for_behavior(host, spec) if isinstance(each, BehaviorMiddleware) else each for each in middleware)
+    return [each for each in found if each is not None]
 
 
 def stack(handler: Handler, middleware: Sequence[Middleware]) -> Handler:

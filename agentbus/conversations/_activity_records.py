@@ -6,6 +6,7 @@ in the tree. The node also records a decision, which the audit log stores in ful
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncGenerator, Generator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
@@ -75,6 +76,7 @@ class MeteredProvider:
     name: str
     price: tuple[float, float] | None
     shared: bool = False
+    api: str = "agentbus"
 
     async def chat(
         self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
@@ -82,8 +84,24 @@ class MeteredProvider:
         """See `Provider`."""
         measure = call_elsewhere(self.ctx, "model", self.name, self.price) if self.shared else None
         with measure or model_call(self.ctx, self.name, self.price) as call:
-            async with aclosing(self.model.chat(said, offers, longest)) as pieces:
-                async for piece in pieces:
-                    if isinstance(piece, Usage):
-                        call.used(piece.asked, piece.answered)
-                    yield piece
+            call.provider, answer = self.api, list[str]()
+            try:
+                async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+                    async for piece in pieces:
+                        if isinstance(piece, Usage):
+                            call.used(piece.asked, piece.answered)
+                        elif call.wants_content and isinstance(piece, str):
+                            answer.append(piece)
+                        yield piece
+            finally:
+                if call.wants_content:
+                    call.content = {
+                        "input": _messages(said[-8:]),
+                        "output": _messages([Said("assistant", "".join(answer))]),
+                    }
+
+
+def _messages(said: Sequence[Said]) -> str:
+    """Return the beginning of each message, in the JSON format of OpenTelemetry's conventions."""
+    messages = [{"role": each.role, "parts": [{"type": "text", "content": clip(each.text, 1000)}]} for each in said]
+    return json.dumps(messages, ensure_ascii=False)

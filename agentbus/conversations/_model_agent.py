@@ -217,7 +217,8 @@ class Model(models.Model, HostedModel):
 
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
         model = ctx._port().bus.shared(OpenModels).of(self)  # pyright: ignore[reportPrivateUsage]
-        metered = MeteredProvider(_ConfiguredProvider(model, options), ctx, self.name or "model", self.price)
+        api = "agentbus" if self.function else "openai"
+        metered = MeteredProvider(_ConfiguredProvider(model, options), ctx, self.name or "model", self.price, api=api)
         budgeted = BudgetedProvider(metered, ctx, session, self.budget, self.price, self.longest, turn)
         return ActivityRecorder(budgeted, ctx)
 

@@ -14,7 +14,6 @@ import contextvars
 import json
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from traceback import StackSummary, walk_tb
 from typing import Any, cast
@@ -34,7 +33,7 @@ MAX_QUEUED = 1024
 """The number of entries that may wait. Beyond that, the oldest failures and turns are dropped."""
 STORE_S = 5.0
 """The timeout for storing an entry."""
-CLOSE_S = 0.5
+CLOSE_S = 0.25
 """How long a stopping node waits for a working stream to acknowledge its last entries."""
 RUNNING_S = 6 * 3600.0
 """Seconds between two ``running`` entries. They replace the ``started`` entry when that expires."""
@@ -233,9 +232,11 @@ class HistoryWriter:
             while not transport.connected:  # noqa: ASYNC110 - a transport has no event for this
                 await asyncio.sleep(EQUAL_S)
             if not self._created:
-                with suppress(AgentBusError):  # the stream may exist although this user may not create it
+                try:
                     await transport.ensure_stream(history_spec(self._bus.subjects.realm, self.replicas))
                     self._created = True
+                except AgentBusError:  # the stream may exist although this user may not create it
+                    self._works = False
             self._send()
             self._works = all(await asyncio.gather(*self._stores))
             self._stores = []

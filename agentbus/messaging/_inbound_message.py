@@ -98,6 +98,7 @@ class Inbound:
         foreign: The format of a plain client's message; empty for a frame of agentbus.
         job: The durable delivery that brought them, if any.
         engagement: The contract that the handler fulfils, if any.
+        call_cause: The id of the message that caused the call for proposals. It is set only with `engagement`.
         opened: The result of the signature check, on a node with a guard.
         weight: The size in bytes.
     """
@@ -106,6 +107,7 @@ class Inbound:
         "_caused",
         "_inbox",
         "_read",
+        "call_cause",
         "engagement",
         "foreign",
         "frame",
@@ -116,6 +118,7 @@ class Inbound:
         "subject",
         "weight",
     )
+    call_cause: str
 
     def __init__(
         self,

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from operator import add
 from typing import Protocol
 
 AT_ONCE = 1_000
@@ -73,6 +75,30 @@ class Counters:
             self.limited,
             self.lost,
         )
+
+
+TIME_BOUNDS_S = (0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 300.0)
+"""The upper bounds of the buckets of a `TimeHistogram`."""
+
+
+class TimeHistogram:
+    """The times of one behavior's handlers. `counts` has one more bucket than `TIME_BOUNDS_S`, for longer times."""
+
+    __slots__ = ("counts", "sum_s")
+
+    def __init__(self) -> None:
+        self.counts = [0] * (len(TIME_BOUNDS_S) + 1)
+        self.sum_s = 0.0
+
+    def add(self, took_s: float, count: int = 1) -> None:
+        """Count messages that took `took_s` together."""
+        self.counts[bisect_left(TIME_BOUNDS_S, took_s / count)] += count
+        self.sum_s += took_s
+
+    def merge(self, other: TimeHistogram) -> None:
+        """Add the counts of another histogram."""
+        self.counts = list(map(add, self.counts, other.counts))
+        self.sum_s += other.sum_s
 
 
 @dataclass(slots=True)

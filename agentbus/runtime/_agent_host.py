@@ -15,7 +15,7 @@ from ..agents._agent import Agent, policy_of
 from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
 from ..agents._bidding_policies import PolicyState
 from ..agents._host_protocols import Handled, NodeView
-from ..agents._middleware import Handler, stack
+from ..agents._middleware import Handler, adapted, stack
 from ..approvals import ApprovalDesk
 from ..content._service import Content
 from ..messaging._port import Port
@@ -161,7 +161,7 @@ class AgentHost(ABC):
         """Creates the workers, or gives the existing workers the handlers of the current instance."""
         self._node.adopt(self.agent)
         for spec in (*type(self.agent).behaviors.on, *type(self.agent).behaviors.rpc):
-            middleware = (*self._node.middleware, *spec.middleware)
+            middleware = adapted((*self._node.middleware, *spec.middleware), self, spec)
             method = getattr(self.agent, spec.name)
             speaks = isinstance(spec, RpcSpec) and spec.parts
             handler: Handler = stack(in_parts(method) if speaks else method, middleware)

@@ -195,6 +195,8 @@ class AgentRegistry:
         bus = self._node.bus
         if isinstance(cell.agent, Watcher) and bus.watcher is cell.agent:
             bus.watch(None)
+        if self.cells.get(cell.name) is cell:  # it may have been removed twice
+            self._node._agent_removed(cell)  # pyright: ignore[reportPrivateUsage]
         self._forget(cell.name)
 
     async def drain(self) -> None:

@@ -31,7 +31,7 @@ from ..limits import FLOOD, Bucket, Buckets, Limits
 from ..messaging._accepted_requests import HandlerTask
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name, parse_json
-from ..observability._counters import Counters
+from ..observability._counters import Counters, TimeHistogram
 from ._context_vars import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue
@@ -54,6 +54,7 @@ class BehaviorWorker(ABC):
         handler: handles a message. It is replaced when the agent restarts.
 
     Attributes:
+        times: the times of the handlers, if the node has a `Monitor`.
         turns: the per-key queue, if the behavior has a `key`.
     """
 
@@ -70,6 +71,7 @@ class BehaviorWorker(ABC):
         "records",
         "spec",
         "tasks",
+        "times",
         "turns",
     )
 
@@ -78,6 +80,7 @@ class BehaviorWorker(ABC):
         self.spec = spec
         self.handler = handler
         self.counters = Counters()
+        self.times: TimeHistogram | None = None
         limits = host.port.bus.limits
         fair = limits is not None and limits.fair and spec.overflow != "block"
         self.mailbox = (FairMailbox if fair else Mailbox)(spec.mailbox, spec.mailbox_bytes)

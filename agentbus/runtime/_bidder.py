@@ -56,6 +56,7 @@ class OpenBid(NamedTuple):
     weight: float
     expires_s: float
     awards: int
+    cause: str = ""
 
 
 class Bidder:
@@ -162,7 +163,8 @@ class Bidder:
         deadlines = frame.deadlines_ms
         expires_s = inbound.received_s + (deadlines[index] / 1000 if deadlines else 0.0)
         self._held += len(payload)
-        self._open[key] = OpenBid(payload, terms, own_cost, cost, bid, weight, expires_s, self._awards)
+        cause = frame.cause(index).message if frame.causes else ""
+        self._open[key] = OpenBid(payload, terms, own_cost, cost, bid, weight, expires_s, self._awards, cause)
         host.port.reply(inbound.inbox, frame.sequence + index, proposal(bid, weight), frame.hops + 1)
 
     def _note(self, key: JobKey, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
@@ -276,7 +278,7 @@ class Bidder:
             causes=frame.causes_in(index, index + 1),
         )
         order = Inbound(job, inbound.subject, inbound.reply, inbound.received_s)
-        order.engagement = engagement
+        order.engagement, order.call_cause = engagement, known.cause
         order.opened = inbound.opened
         until_s = inbound.received_s + deadlines[0] / 1000 if deadlines else known.expires_s
         won = WonJob(key, order, engagement, known.cost, known.weight, until_s)

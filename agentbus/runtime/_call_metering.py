@@ -37,7 +37,9 @@ class MeteredCall:
     Attributes:
         name: The name of the turn's behavior, the tool or the model.
         turn: The turn to which a call belongs.
-        content: The arguments and the result of a tool, for traces that include them.
+        provider: The API of a model, as OpenTelemetry names it.
+        content: The ``arguments`` and ``result`` of a tool, or the ``input`` and ``output`` of a model.
+        wants_content: Whether a trace includes the content.
         span: Reserved for the tracer.
     """
 
@@ -50,6 +52,8 @@ class MeteredCall:
     cents: float = 0.0
     error: BaseException | None = None
     content: dict[str, str] = field(default_factory=dict[str, str])
+    provider: str = "agentbus"
+    wants_content: bool = False
     span: object = None
 
     def used(self, input_tokens: int, output_tokens: int) -> None:

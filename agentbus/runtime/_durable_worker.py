@@ -190,6 +190,8 @@ class DurableWorker(BehaviorWorker):
                 self._held.pop(known, None)
                 now = time()
                 counters.busy_s += now - began
+                if self.times is not None:
+                    self.times.add(now - began)
             if not self.contexts.unchanged(context, clean):
                 return
             if now - start > SLICE_S:

@@ -129,9 +129,8 @@ class EventWorker(BehaviorWorker):
         host, counters, mailbox = self.host, self.counters, self.mailbox
         time = host.port.bus.loop.time
         parse = self.spec.type.FromString if inbound.foreign != "json" else None
-        counts = self.contexts.counts
         began = turn = time()
-        look, index, missed = first + LOOK, first - 1, 0
+        look, index, missed, counts = first + LOOK, first - 1, 0, self.contexts.counts
         ctx: Context | None = None
         try:
             for index, payload in enumerate(left, first):
@@ -180,4 +179,6 @@ class EventWorker(BehaviorWorker):
                             return
         finally:
             counters.handled += index + 1 - first - missed
-            counters.busy_s += time() - began
+            counters.busy_s += (took_s := time() - began)
+            if self.times is not None and index >= first:  # the events of one frame are timed together
+                self.times.add(took_s, index + 1 - first)

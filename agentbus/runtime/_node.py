@@ -50,7 +50,7 @@ from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
 from ._identity_protocol import NodeIdentity, whose
 from ._node_connection import NodeConnection
-from ._node_state import NodeState, nodes
+from ._node_state import NodeExtension, NodeState, nodes
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 
@@ -99,6 +99,7 @@ class Node(Speaker):
         "__dict__",
         "__weakref__",
         "_course",
+        "_extensions",
         "_lanes",
         "_presence",
         "_writers",
@@ -167,6 +168,7 @@ class Node(Speaker):
         )
         self.connections = 0
         self._agents = agents
+        self._extensions: list[NodeExtension] = []
         self._log: upward.FilteringBoundLogger | None = None
         self._course = NodeState(self.name, self._stop)
         self._returned = False  # whether a background task has returned
@@ -193,10 +195,14 @@ class Node(Speaker):
         check_duration("timeout_s", timeout_s)
         self._course.begin()
         try:
+            given = self._agents.items() if isinstance(self._agents, Mapping) else [(None, a) for a in self._agents]
+            named = [(name, agent) for name, agent in given if not isinstance(agent, NodeExtension)]
+            for _, agent in given:
+                if isinstance(agent, NodeExtension):
+                    await self._attach(agent)
             await self._transport.connect(timeout_s=timeout_s, watcher=self._on_link)
             nodes.add(self)
             self._open()
-            named = self._agents.items() if isinstance(self._agents, Mapping) else [(None, a) for a in self._agents]
             self._course.state = "running"
             # The approvals agent starts first, because other agents may need it.
             for name, agent in sorted(named, key=lambda pair: not plays(pair[1], ApprovalDesk)):
@@ -210,6 +216,20 @@ class Node(Speaker):
         if self._identity is not None:
             self._identity.begin(self)
         self.log.info("node started", url=self._transport.url, agents=len(self.cells))
+
+    async def _attach(self, extension: NodeExtension) -> None:
+        await extension.attach(self)
+        self._extensions.append(extension)
+
+    @property
+    def not_ready(self) -> str:
+        """Why the node cannot take work now, or an empty string if it can."""
+        state = self._course.state
+        if state in ("stopping", "stopped"):
+            return "the node is stopping"
+        if state != "running" or not self.bus.settled.is_set():
+            return "the node is starting"
+        return "" if self._transport.connected else "the broker is not reachable"
 
     def _open(self) -> None:
         connection = self._connection
@@ -274,6 +294,8 @@ class Node(Speaker):
         if self._identity is not None:
             await self._identity.end()
         await self._connection.close(crash=crash)
+        while self._extensions:
+            await self._extensions.pop().detach()
         self._course.ended()
 
     async def run(self) -> None:
@@ -318,7 +340,10 @@ class Node(Speaker):
 
     async def _add(self, agent: Agent, name: str | None, supervision: Supervision | None) -> None:
         self._port()  # raises if the node was stopped meanwhile
-        await self._hosted.add(agent, name, supervision)
+        if isinstance(agent, NodeExtension):
+            await self._attach(agent)
+        else:
+            await self._hosted.add(agent, name, supervision)
 
     async def remove(self, name: str) -> None:
         """Stops one agent as `stop` does, and waits until it has ended. A call from the agent's own behavior returns at
@@ -404,8 +429,15 @@ class Node(Speaker):
         """Returns the description that `agentbus ps` shows for one of this node's agents. Raises `AgentNotFound`."""
         return self._presence.info(self._cell(name))
 
-    def statistics(self) -> NodeStatistics:
-        """Returns the current counters of the node and its agents. Raises `Closed` before the node has started."""
+    def statistics(self, *, agents: bool = True) -> NodeStatistics:
+        """Returns the current counters of the node and its agents.
+
+        Args:
+            agents: whether to include the counters of the agents.
+
+        Raises:
+            Closed: the node has not started.
+        """
         if not hasattr(self, "bus"):
             raise self._course.not_running()
         counters = self.bus.counters
@@ -421,7 +453,7 @@ class Node(Speaker):
             unhandled=counters.unheard + sum(cell.unhandled for cell in self.cells.values()),
             coalesced=self.reporting.coalesced_messages,
             open_calls=len(self.bus.calls),
-            agents={name: cell.statistics() for name, cell in self.cells.items()},
+            agents={name: cell.statistics() for name, cell in self.cells.items()} if agents else {},
             unconfirmed=self.bus.unconfirmed,
         )
 
@@ -443,6 +475,13 @@ class Node(Speaker):
     def agent_changed(self, agent: str) -> None:
         """Called when an agent starts or stops running."""
         self._presence.changed(agent)
+        if self._extensions and (cell := self.cells.get(agent)) is not None and cell.running:
+            for extension in self._extensions:
+                extension.agent_running(cell)
+
+    def _agent_removed(self, cell: AgentRunner) -> None:
+        for extension in self._extensions:
+            extension.agent_removed(cell)
 
     def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
         """Called when supervision has given up on an agent, or without an error when a background task has returned.

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 from weakref import WeakSet
 
+from ..agents._agent import Agent
 from ..agents._requests import Speaker
 from ..errors import AgentStopped, Closed
 from ._signals import on_signal
 
 if TYPE_CHECKING:
+    from ._agent_runner import AgentRunner
     from ._node import Node
 
 
@@ -36,6 +39,26 @@ def _forked() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forked)
+
+
+class NodeExtension(Agent, ABC):
+    """Is passed to a node like an agent, but only observes the node. It has no name, and outlives the connection."""
+
+    @abstractmethod
+    async def attach(self, node: Node) -> None:
+        """Called before the node connects, or when the extension is added to a running node."""
+
+    @abstractmethod
+    async def detach(self) -> None:
+        """Called when the node has closed its connection."""
+
+    @abstractmethod
+    def agent_running(self, cell: AgentRunner) -> None:
+        """Called before an agent handles its first message, and after each restart."""
+
+    @abstractmethod
+    def agent_removed(self, cell: AgentRunner) -> None:
+        """Called when an agent has ended, before the node forgets it."""
 
 
 State = Literal["new", "starting", "running", "stopping", "stopped"]

@@ -187,6 +187,8 @@ class RequestWorker(BehaviorWorker):
                     inbound.engagement.end()
                 now = time()
                 counters.busy_s += now - began
+                if self.times is not None:
+                    self.times.add(now - began)
             if not unchanged(context, clean):
                 return
             if now - start > SLICE_S:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from .. import _upward as upward
 from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
@@ -34,6 +35,7 @@ def run(
     """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop if it is installed.
 
     It sets up logging unless the program has done so, and logs the name of each agent with a command that calls it.
+    If ``OTEL_EXPORTER_OTLP_ENDPOINT`` is set and the extra ``monitoring`` is installed, it records traces.
 
     Args:
         agents: the agents to host.
@@ -94,6 +96,7 @@ async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
     """
 
     async def hosting() -> None:
+        _trace_if_configured(node)
         async with node:
             with short_pauses():
                 started()
@@ -104,6 +107,16 @@ async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
                     looking.cancel()
 
     await until_stopped(hosting(), node.name)
+
+
+def _trace_if_configured(node: Node) -> None:
+    """Adds the middleware for OpenTelemetry if the environment names a collector."""
+    named = os.environ.get("OTEL_EXPORTER_OTLP_ENDPOINT") or os.environ.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+    if named and os.environ.get("OTEL_TRACES_EXPORTER") != "none":
+        try:
+            node.middleware = (upward.spans(), *node.middleware)
+        except ConfigurationError as error:
+            node.log.info("no traces are recorded", why=str(error))
 
 
 async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import inspect
 import json
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -23,7 +23,7 @@ from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run import host, on_best_loop
 
-from .._common_options import add_link, seconds
+from .._common_options import add_link, port, seconds
 from .._error_output import UsageError
 from .._output import record
 from .._user_imports import check_here, import_here, module_of
@@ -54,6 +54,12 @@ def configure(parser: ArgumentParser) -> None:
         metavar="TIME",
         help=f"how long running handlers may continue after a stop signal (default: {DRAIN_S:g} s)",
     )
+    parser.add_argument(
+        "--monitor",
+        type=_address,
+        metavar="[HOST:]PORT",
+        help="serve /metrics, /healthz and /readyz at this address (default host: 127.0.0.1)",
+    )
     parser.add_argument("--log-level", choices=LEVELS, default="info", help="minimum log level (default: info)")
     parser.add_argument(
         "--log-format",
@@ -63,11 +69,23 @@ def configure(parser: ArgumentParser) -> None:
     )
 
 
+def _address(text: str) -> tuple[str, int]:
+    host_name, _, number = text.rpartition(":")
+    try:
+        return host_name.strip("[]") or "127.0.0.1", port(number)
+    except ArgumentTypeError:
+        raise ArgumentTypeError(f"{text!r} is not [HOST:]PORT. Write 9464, or 0.0.0.0:9464") from None
+
+
 def execute(arguments: Namespace) -> int:
 
     form = FORMATS[arguments.log_format]
     logs.configure(arguments.log_level, json=True if form is None and arguments.json else form)
     agents = make_agents(arguments.agents, arguments.name, arguments.set)
+    if arguments.monitor is not None:
+        from agentbus.monitoring import Monitor
+
+        agents["(monitor)"] = Monitor(arguments.monitor[1], host=arguments.monitor[0])  # a monitor uses no name
     on_best_loop(_host(arguments, agents))
     return 0
 

@@ -1,0 +1,96 @@
+"""`Monitor`, the HTTP server for a node's metrics and health checks."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from .._validation import shown
+from ..errors import ConfigurationError
+from ..runtime._node_state import NodeExtension
+
+if any(find_spec(package) is None for package in ("prometheus_client", "starlette", "uvicorn")):
+    raise ConfigurationError("Monitor needs more packages. Run: pip install 'agentbus-network[monitoring]'")
+
+from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, REGISTRY, generate_latest
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.routing import Route
+
+from .._web import WebServer, is_loopback, web_app
+from ._prometheus import NodeCollector
+
+if TYPE_CHECKING:
+    from ..runtime._agent_runner import AgentRunner
+    from ..runtime._node import Node
+
+MAX_CONNECTIONS = 256
+
+
+class Monitor(NodeExtension):
+    """Serves ``/metrics``, ``/healthz`` and ``/readyz`` for the node that hosts it. The routes need no token.
+
+    Pass it to `run` or `Node` like an agent. It serves from before the node connects until the node has stopped. It
+    sends no messages, so it has no name in the realm, and an identity needs no enrolment for it.
+
+    Args:
+        port: The port to listen on, or 0 for any free port.
+        host: The local address to listen on. Use ``0.0.0.0`` in a container.
+
+    Attributes:
+        url: The address of the server, once it listens.
+
+    Raises:
+        ConfigurationError: An argument is invalid. The node's start raises it if the address is in use.
+    """
+
+    def __init__(self, port: int = 9464, *, host: str = "127.0.0.1") -> None:
+        if type(port) is not int or not 0 <= port < 1 << 16:
+            raise ConfigurationError(f"Monitor: port={shown(port)} is invalid. Use 1 to 65535, or 0 for any free port")
+        if type(host) is not str or not host:
+            raise ConfigurationError(f"Monitor: host={shown(host)} is invalid. Use an address such as '0.0.0.0'")
+        self.url = ""
+        self._host, self._port = host, port
+        self._server: WebServer | None = None
+
+    async def attach(self, node: Node) -> None:
+        """Starts the server. The node calls this."""
+        if self._server is not None:
+            raise ConfigurationError("this Monitor serves a node already. Create a Monitor for each node")
+        self._node, self._collector = node, NodeCollector(node)
+        routes = [Route("/metrics", self._metrics), Route("/healthz", self._health), Route("/readyz", self._readiness)]
+        # On loopback, the check of `Host` keeps web pages out. On other addresses, scrapers use any name of the host.
+        app = web_app(routes, host=self._host) if is_loopback(self._host) else Starlette(routes=routes)
+        server = WebServer(app, name="the monitor", host=self._host, port=self._port, max_connections=MAX_CONNECTIONS)
+        await server.start()
+        self._server, self.url = server, server.url
+        for cell in node.cells.values():
+            self.agent_running(cell)
+        node.log.info("monitor listening", metrics=f"{self.url}/metrics")
+
+    async def detach(self) -> None:
+        """Stops the server. The node calls this."""
+        server, self._server = self._server, None
+        if server is not None:
+            await server.stop()
+
+    def agent_running(self, cell: AgentRunner) -> None:
+        """Starts timing an agent's handlers. The node calls this."""
+        self._collector.time_handlers(cell)
+
+    def agent_removed(self, cell: AgentRunner) -> None:
+        """Keeps an agent's counts in the sums of its class. The node calls this."""
+        self._collector.retire(cell)
+
+    async def _metrics(self, _: Request) -> Response:
+        # The default registry has the metrics of the process, and those that the program has defined.
+        body = generate_latest(self._collector) + generate_latest(REGISTRY)
+        return Response(body, media_type=CONTENT_TYPE_PLAIN_0_0_4)
+
+    async def _health(self, _: Request) -> Response:
+        return PlainTextResponse("ok\n")
+
+    async def _readiness(self, _: Request) -> Response:
+        reason = self._node.not_ready
+        return PlainTextResponse(f"{reason or 'ok'}\n", 503 if reason else 200)

@@ -1,0 +1,218 @@
+"""Converts the counters of a node to Prometheus metrics when it is scraped.
+
+Each series of an agent has the labels ``agent`` and ``agent_class``. A node with many agents sums them by class, with
+``agent="*"``. Those sums include the agents that were removed, because Prometheus takes a falling counter for a restart
+of the process, and would report a burst.
+
+The labels contain no node name, because the default name is a random id. Prometheus adds ``instance`` instead.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+
+from .. import __version__
+from ..agents._agent import default_name
+from ..observability._counters import TIME_BOUNDS_S, TimeHistogram
+from ..runtime._agent_statistics import TURNS_OF
+from ..runtime._durable_worker import DurableWorker
+
+if TYPE_CHECKING:
+    from ..runtime._agent_runner import AgentRunner
+    from ..runtime._node import Node
+
+MAX_AGENTS = 200
+"""A node with more agents sums them by class."""
+OUTCOMES = ("handled", "failed", "refused", "expired", "dropped", "malformed")
+
+
+class _Family(NamedTuple):
+    """A metric of agents. `labels` follow ``agent`` and ``agent_class``."""
+
+    name: str
+    help: str
+    labels: tuple[str, ...] = ()
+    counter: bool = True
+
+
+AGENTS = _Family("agents", "Agents by their state.", ("state",), counter=False)
+QUEUED = _Family("queued_messages", "Messages in mailboxes.", counter=False)
+WAITING = _Family("durable_waiting_events", "Durable events that wait in the stream.", ("durable",), counter=False)
+RETRYING = _Family("durable_retrying_events", "Durable events that are being retried.", ("durable",), counter=False)
+RESTARTS = _Family("restarts", "Restarts of agents by supervision.")
+MESSAGES = _Family("messages", "Messages and ticks by their outcome.", ("behavior", "outcome"))
+TOKENS = _Family("model_tokens", "Tokens of model calls.", ("model", "direction"))
+TIMES = _Family("handler_duration_seconds", "The time of a handler for one message.", ("behavior",))
+OF_BEHAVIORS = {
+    "received": _Family("received_messages", "Messages that reached a behavior.", ("behavior",)),
+    "limited": _Family("limited_messages", "Dropped messages that exceeded a rate limit.", ("behavior",)),
+    "dead_lettered": _Family("dead_letters", "Durable events that became dead letters.", ("behavior",)),
+    "lost": _Family("lost_events", "Durable events that the stream dropped before they were handled.", ("behavior",)),
+    "busy_s": _Family("busy_seconds", "Time spent in handlers and ticks.", ("behavior",)),
+}
+OF_TOOLS = {
+    "calls": _Family("tool_calls", "Calls of tools.", ("tool",)),
+    "failures": _Family("tool_failures", "Calls of tools that failed or timed out.", ("tool",)),
+    "busy_s": _Family("tool_seconds", "Time spent in tools.", ("tool",)),
+}
+OF_MODELS = {
+    "calls": _Family("model_calls", "Calls of models.", ("model",)),
+    "failures": _Family("model_failures", "Calls of models that failed.", ("model",)),
+    "cents": _Family("model_cents", "The cost of model calls, for models with a price.", ("model",)),
+    "busy_s": _Family("model_seconds", "Time spent in model calls.", ("model",)),
+}
+OF_NODE = {
+    "frames_sent": ("sent_frames", "Frames that the node sent."),
+    "frames_received": ("received_frames", "Frames that the node received."),
+    "messages_sent": ("sent_messages", "Messages that the node sent."),
+    "malformed": ("malformed_frames", "Frames that could not be decoded or verified."),
+    "lost": ("lost_messages", "Live messages that could not be sent."),
+    "unconfirmed": ("unconfirmed_messages", "Live messages that may have been lost with a connection."),
+    "unhandled": ("unhandled_messages", "Messages for which there was no agent or behavior."),
+    "coalesced": ("coalesced_messages", "Messages that reached a queue group in a shared frame."),
+}
+
+Samples = defaultdict[tuple[_Family, str, str], float]
+"""The values of an agent or a class, by family and the values of its two further labels."""
+
+
+def _add(samples: Samples, cell: AgentRunner) -> None:
+    """Add the counters of an agent."""
+    statistics = cell.statistics()
+    samples[RESTARTS, "", ""] += statistics.restarts
+    for behavior, counters in statistics.behaviors.items():
+        for outcome in OUTCOMES:
+            samples[MESSAGES, behavior, outcome] += getattr(counters, outcome)
+    for families, named in (
+        (OF_BEHAVIORS, statistics.behaviors),
+        (OF_TOOLS, statistics.tools),
+        (OF_MODELS, statistics.models),
+    ):
+        for name, each in named.items():
+            for field, family in families.items():
+                samples[family, name, ""] += getattr(each, field)
+    for name, model in statistics.models.items():
+        samples[TOKENS, name, "input"] += model.input_tokens
+        samples[TOKENS, name, "output"] += model.output_tokens
+
+
+def _add_times(times: dict[str, TimeHistogram], cell: AgentRunner) -> None:
+    for name, worker in cell.workers.items():
+        if worker.times is not None:
+            behavior = name.removeprefix(TURNS_OF)
+            if behavior not in times:
+                times[behavior] = TimeHistogram()
+            times[behavior].merge(worker.times)
+
+
+class _AgentSums:
+    """The values of one agent, or the sums of a class."""
+
+    def __init__(self) -> None:
+        self.samples: Samples = defaultdict(float)
+        self.times: dict[str, TimeHistogram] = {}
+        self._consumers: set[tuple[str, type]] = set()
+
+    def add_counters(self, cell: AgentRunner) -> None:
+        _add(self.samples, cell)
+        _add_times(self.times, cell)
+
+    def add_gauges(self, cell: AgentRunner, *, by_name: bool) -> None:
+        samples = self.samples
+        samples[AGENTS, cell.state, ""] += 1
+        samples[QUEUED, "", ""] += sum(worker.queued for worker in cell.workers.values())
+        for worker in cell.workers.values():
+            # Agents with the same durable name report the same backlog.
+            if type(worker) is DurableWorker and (worker.durable, worker.spec.type) not in self._consumers:
+                self._consumers.add((worker.durable, worker.spec.type))
+                name = worker.durable if by_name else worker.on_spec.durable or ""
+                samples[WAITING, name, ""] += worker.backlog.waiting
+                samples[RETRYING, name, ""] += worker.backlog.retrying
+
+    def copy(self) -> _AgentSums:
+        other = _AgentSums()
+        other.samples.update(self.samples)
+        for behavior, times in self.times.items():
+            other.times.setdefault(behavior, TimeHistogram()).merge(times)
+        return other
+
+
+class NodeCollector:
+    """A collector of `prometheus_client` for one node. It must be called in the node's event loop."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._retired: defaultdict[str, _AgentSums] = defaultdict(_AgentSums)
+        self._retired_unhandled = 0
+
+    def time_handlers(self, cell: AgentRunner) -> None:
+        """Give an agent's workers a histogram. The handler of a durable request is left out, as it only reads."""
+        for name, worker in cell.workers.items():
+            if worker.times is None and f"{TURNS_OF}{name}" not in cell.workers:
+                worker.times = TimeHistogram()
+
+    def retire(self, cell: AgentRunner) -> None:
+        """Keep the counters of an agent that is being removed."""
+        self._retired[type(cell.agent).__name__].add_counters(cell)
+        self._retired_unhandled += cell.unhandled
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the current metrics."""
+        yield from self._of_node()
+        families: dict[_Family, CounterMetricFamily | GaugeMetricFamily] = {}
+        histogram = HistogramMetricFamily(f"agentbus_{TIMES.name}", TIMES.help, labels=_label_names(TIMES))
+        bounds = [*map(str, TIME_BOUNDS_S), "+Inf"]
+        for who, sums in self._sums().items():
+            for (family, *labels), value in sums.samples.items():
+                if family not in families:
+                    kind = CounterMetricFamily if family.counter else GaugeMetricFamily
+                    families[family] = kind(f"agentbus_{family.name}", family.help, labels=_label_names(family))
+                families[family].add_metric([*who, *map(_encodable, labels)], value)
+            for behavior, times in sums.times.items():
+                histogram.add_metric(
+                    [*who, behavior], [*zip(bounds, accumulate(times.counts), strict=True)], times.sum_s
+                )
+        yield from families.values()
+        yield histogram
+
+    def _sums(self) -> dict[tuple[str, str], _AgentSums]:
+        node, sums = self._node, defaultdict[tuple[str, str], _AgentSums](_AgentSums)
+        by_class = len(node.cells) > MAX_AGENTS
+        if by_class:
+            sums.update({("*", kind): retired.copy() for kind, retired in self._retired.items()})
+        for name, cell in node.cells.items():
+            kind = type(cell.agent)
+            label = "*" if by_class else default_name(kind) if name == node.name else name
+            each = sums[label, kind.__name__]
+            each.add_counters(cell)
+            each.add_gauges(cell, by_name=label == name)
+        return sums
+
+    def _of_node(self) -> Iterator[Metric]:
+        node = self._node
+        info = GaugeMetricFamily("agentbus_node_info", "The node's realm and version.", labels=["realm", "version"])
+        info.add_metric([node.subjects.realm, __version__], 1)
+        yield info
+        yield GaugeMetricFamily("agentbus_node_connected", "Whether the broker is reachable.", node.transport.connected)
+        yield GaugeMetricFamily("agentbus_node_ready", "Whether /readyz succeeds.", not node.not_ready)
+        yield CounterMetricFamily("agentbus_node_connections", "Connections to the broker.", node.connections)
+        if not hasattr(node, "bus"):  # the node is still connecting
+            return
+        statistics = node.statistics(agents=False)
+        yield GaugeMetricFamily("agentbus_node_open_calls", "Requests that wait for a reply.", statistics.open_calls)
+        for field, (name, text) in OF_NODE.items():
+            value = getattr(statistics, field) + (self._retired_unhandled if field == "unhandled" else 0)
+            yield CounterMetricFamily(f"agentbus_node_{name}", text, value)
+
+
+def _label_names(family: _Family) -> list[str]:
+    return ["agent", "agent_class", *family.labels]
+
+
+def _encodable(label: str) -> str:
+    return label.encode("utf-8", "replace").decode()
