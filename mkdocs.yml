@@ -20,8 +20,7 @@ theme:
       scheme: slate
 
 plugins:
-  - search:
-      pipeline: [stemmer, stopWordFilter, trimmer]
+  - search
 
 markdown_extensions:
   - tables

@@ -14,8 +14,8 @@ from pymdownx.slugs import slugify
 ROOT = Path(__file__).parents[1]
 OUTSIDE_PAGES = ("*.md", "examples/**/README.md", "agentbus/demos/**/README.md")
 CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])", re.MULTILINE | re.DOTALL)
-SEARCH_BOOSTS = {"reference/": 0.1, "CHANGELOG": 0.3, "benchmarks": 0.3, "architecture": 0.3, "wire": 0.3}
-"""Search ranks these pages below the guides, which explain the same terms."""
+SEARCH_BOOSTS = {"guides/": 2, "deployment": 2, "upgrading": 2, "reference/": 0.2}
+"""Search ranks the pages that explain a term above the pages that only use it."""
 
 
 def site_path(path):

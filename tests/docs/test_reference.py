@@ -24,6 +24,12 @@ def test_every_public_name_is_on_a_page() -> None:
     assert set(agentbus.__all__) - shown - {kind.__name__ for kind in kinds()} == set()
 
 
+def test_internal_arguments_are_left_out() -> None:
+    shown = "\n".join(block for name in ("context", "content", "learning") for block in pages.PAGES[name].blocks())
+    assert "`timeout_s`" in shown
+    assert re.findall(r"`(?:_\w+|port|inbound|hear_sent)`", shown) == []
+
+
 def test_a_page_that_was_changed_is_missing_or_is_left_over_is_out_of_date(tmp_path: Path) -> None:
     for name, text in {"same.md": "a", "changed.md": "b", "left-over.md": "c"}.items():
         (tmp_path / name).write_text(text)

@@ -25,6 +25,8 @@ LATE = re.compile(r"\bupward\.")
 BEHAVIORS = ("on", "rpc", "every", "on_start", "on_stop", "lifespan")
 JOINED = frozenset({"Speaker"})
 """Classes that are shown with what they inherit."""
+INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")
+"""Only agentbus itself can pass an argument of these types, so the reference omits such arguments."""
 COLUMNS = ("type", "default", "unit", "meaning")
 
 
@@ -153,6 +155,7 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
     known, made = parameters(running), factories(running)
     if known and "parameters" in read and (wrong := sorted(explained.keys() - known.keys())):
         raise Unclear(f"{running.__module__}.{running.__qualname__} has no argument {', '.join(wrong)}")
+    known = {name: parameter for name, parameter in known.items() if not _is_internal(parameter)}
     rows = [
         (
             code(name),
@@ -169,6 +172,10 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
     return f"Fields: {', '.join(map(code, known))}." if is_record and known else ""
 
 
+def _is_internal(parameter: inspect.Parameter) -> bool:
+    return parameter.name.startswith("_") or INTERNAL_TYPES.search(_type(parameter.annotation)) is not None
+
+
 def _type(annotation: Any) -> str:
     """A type as it is written in the code, without `agentbus._upward`."""
     if annotation is inspect.Parameter.empty:
@@ -181,7 +188,7 @@ def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
     """How it is called. `short`: without the arguments that go by name."""
     parts: list[str] = []
     for parameter in thing.parameters:
-        if parameter.name in ("self", "cls"):
+        if parameter.name in ("self", "cls") or parameter.name.startswith("_"):
             continue
         if parameter.kind is griffe.ParameterKind.keyword_only:
             if short:
@@ -196,13 +203,17 @@ def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
     return f"{'await ' if awaited else ''}{name}({', '.join(parts)})"
 
 
+def _takes_internals(member: griffe.Object) -> bool:
+    return any(INTERNAL_TYPES.search(str(parameter.annotation)) for parameter in getattr(member, "parameters", ()))
+
+
 def members(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[str, griffe.Object]]:
     """What a class offers: public, explained, and no behavior, which the bus calls."""
     for name, member in thing.members.items():
         if name.startswith("_") or name in hidden or isinstance(member, griffe.Alias) or member.docstring is None:
             continue
         marks = {str(mark.callable_path).rpartition(".")[2] for mark in getattr(member, "decorators", ())}
-        if not marks & {*BEHAVIORS, "overload"}:
+        if not marks & {*BEHAVIORS, "overload"} and not (member.is_function and _takes_internals(member)):
             yield name, member
 
 
@@ -288,6 +299,8 @@ def of(module: str, name: str, level: str = "##", *, full: bool = False, hidden:
     thing, running = found(module, name)
     if name in JOINED:
         thing = joined(running)
+    if thing.is_function and _takes_internals(thing):
+        return
     if isinstance(thing, griffe.Class) and isinstance(running, type):
         yield from of_class(thing, running, level, full=full, hidden=hidden)
     elif isinstance(thing, griffe.Function):

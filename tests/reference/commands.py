@@ -17,17 +17,17 @@ HEAD = ("argument", "default", "meaning")
 INTRO = """\
 `python -m agentbus` is the same as `agentbus`. [The guide](../guides/command-line.md) has examples.
 
-Every command takes `--json` (for programs: one JSON object a line) and `--debug` (show the traceback of an error).
+Every command takes `--json` (print one JSON object per line) and `--debug` (show the traceback of an error).
 
-A `TIME` is a number of seconds, or has a unit: `500ms`, `30s`, `5m`, `1h` or `7d`.
+A `TIME` is a number of seconds, or a number with a unit, such as `500ms`, `30s`, `5m`, `1h` or `7d`.
 
 | exit status | meaning |
 |---|---|
-| 0 | done |
-| 1 | failed |
-| 2 | wrong usage |
-| 130 | Ctrl-C |
-| 141 | the reader of the output has gone |"""
+| 0 | success |
+| 1 | failure |
+| 2 | usage error |
+| 130 | interrupted by Ctrl-C |
+| 141 | the output pipe was closed |"""
 DEFAULT = re.compile(r"\s*\(default:? ([^()]*)\)")
 """How help texts say a default."""
 USUAL = {"help", "json", "debug"}
@@ -101,7 +101,7 @@ def arguments(made: argparse.ArgumentParser) -> Iterator[str]:
         yield table(HEAD, own)
     if common:
         links = " and ".join(f"[{title.lower()}](#{title.lower().replace(' ', '-')})" for title in common)
-        yield f"{'Also' if own else 'Only'} the options for {links}."
+        yield f"The command {'also takes' if own else 'takes only'} the options for {links}."
 
 
 def verbs(made: argparse.ArgumentParser) -> Iterator[tuple[str, str, argparse.ArgumentParser]]:

@@ -12,21 +12,21 @@ from .markdown import code, table, text
 
 HEAD = ("error", "code", "retry", "cause", "remedy")
 GROUPS = {
-    errors.ConfigurationError: "The program or its settings",
-    errors.ConnectionFailed: "The broker",
+    errors.ConfigurationError: "Configuration errors",
+    errors.ConnectionFailed: "Connection errors",
     errors.RequestFailed: "Requests and jobs",
-    AgentBusError: "Others",
+    AgentBusError: "Other errors",
 }
 """The headings, and the class whose errors are below each."""
 INTRO = """\
 All errors are in `agentbus.errors` and derive from `AgentBusError`.
 
-* **code**: the HTTP-like number that a foreign client gets in `Nats-Service-Error-Code`.
-* **retry**: `error.retryable`; the same call may succeed later.
+* **code** is the HTTP-like status that a plain NATS client receives in `Nats-Service-Error-Code`.
+* **retry** is the value of `error.retryable`, which is true if the same call may succeed later.
 
-A handler's error reaches the requester as the same type when it is one of {travelling}, or derives from one of these.
+A handler's error keeps its type on the way to the caller if it is, or derives from, one of these classes: {travelling}.
 Every other exception arrives as `HandlerFailed`, with its name in `error_type` and its text in `text`.
-`retryable` is the same there as in the handler."""
+All errors keep their `retryable` value."""
 
 
 def kinds() -> list[type[AgentBusError]]:
@@ -63,5 +63,5 @@ def page() -> Iterator[str]:
         yield f"## {title}"
         if base is not AgentBusError:
             said = sections(found(errors.__name__, base.__name__)[0])["text"]
-            yield f"`{base.__name__}` and the errors below it. {text(said)}"
+            yield f"These errors derive from `{base.__name__}`. {text(said)}"
         yield table(HEAD, [row(kind) for kind in kinds() if kind not in GROUPS and group(kind) is base])
