@@ -8,6 +8,7 @@ OLDEST := .venv-oldest
 RELEASED := .venv-released
 INTEROP := .venv-interop
 PROGRAMS := .venv-programs
+BROWSER_TOOLS := .venv-browser
 LAST_RELEASE := 423dd8fd
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
@@ -24,7 +25,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub check bench proto reference docs site site-search format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub browser check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -81,7 +82,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients torch llama hub browser  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
@@ -95,6 +96,11 @@ llama: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## language-model agents with llama
 
 hub: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## the content store with a Hugging Face model, Parquet and kubo
 	$(INTEROP_TEST) $(wildcard tests/interop/check_content*.py) $(ARGS)
+
+browser: $(BROWSER_TOOLS)/.ready  ## the dashboard in Chromium, checked by axe-core
+	@command -v chromium >/dev/null || { [ "$$(id -u)" = 0 ] && apt-get update -qq && apt-get install -y -qq chromium; } || \
+	    { echo "chromium is missing. Install it, for example with: sudo apt-get install chromium"; exit 1; }
+	PYTHONPATH=$(CURDIR)/$(BROWSER_TOOLS) $(BIN)/python -m pytest tests/interop/check_dashboard.py $(ARGS)
 
 format: $(READY)
 	$(BIN)/ruff check --fix .
@@ -124,6 +130,12 @@ $(INTEROP)/.ready: | $(READY)
 	$(BIN)/python -m pip install --quiet --upgrade --target $(INTEROP) $(INTEROP_PACKAGES)
 	@touch $@
 
+$(BROWSER_TOOLS)/.ready: | $(READY)
+	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
+	$(BIN)/python -m pip install --quiet --upgrade --target $(BROWSER_TOOLS) playwright==1.66.0
+	npm install --silent --no-audit --no-fund --no-update-notifier --prefix $(BROWSER_TOOLS) axe-core@4.14.0
+	@touch $@
+
 $(PROGRAMS)/.ready:
 	@command -v micromamba >/dev/null || \
 	    { echo "micromamba is missing. Install it, so that llama-server and kubo can be taken from conda-forge."; exit 1; }
@@ -136,4 +148,4 @@ $(PEERS)/.ready: pyproject.toml
 	@touch $@
 
 clean:
-	rm -rf $(VENV) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients
+	rm -rf $(VENV) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

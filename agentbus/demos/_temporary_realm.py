@@ -37,10 +37,10 @@ class TemporaryRealm:
         self._realm = realm
         self.cluster = cluster
 
-    def identity(self, node: str, names: Sequence[str], jobs: Sequence[str] = ()) -> Path:
+    def identity(self, node: str, names: Sequence[str], jobs: Sequence[str] = (), role: str = "agent") -> Path:
         """Create an identity for a node that may host these agents and work on these jobs. Return its file."""
         pair = KeyPair.create()
-        wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple(names), jobs=tuple(jobs))
+        wanted = Wanted(key=pair.key, node=node, role=role, names=tuple(names), jobs=tuple(jobs))
         path = self._realm.folder / f"{node}.id"
         self._realm.enroll(pair, wanted, int(time.time()), VALID_S).save(path)
         return path

@@ -57,6 +57,12 @@ def run(options: Namespace) -> int:
         secure=options.secure,
     )
 
+    def show_link(link: str) -> None:
+        if options.json:
+            print(f"Dashboard: {link}", file=sys.stderr)
+        else:
+            console.print(f"Dashboard: {link}", markup=False, soft_wrap=True)
+
     async def work(folder: Path) -> HealingResult:
         with open_screen(
             console,
@@ -66,7 +72,7 @@ def run(options: Namespace) -> int:
             auto_refresh=False,
             vertical_overflow="crop",
         ) as screen:
-            return await perform(plan, folder, screen)
+            return await perform(plan, folder, screen, show_link if getattr(options, "dashboard", False) else None)
 
     def finish(result: HealingResult) -> bool:
         if options.report is not None:

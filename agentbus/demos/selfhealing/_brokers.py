@@ -14,6 +14,7 @@ from ._plan import AGENTS, JOB, REALM, HealingPlan
 
 if TYPE_CHECKING:
     from agentbus.demos._temporary_realm import TemporaryRealm
+    from agentbus.security import Identity
 
 
 class Brokers(Protocol):
@@ -32,6 +33,10 @@ class Brokers(Protocol):
         """Return the connection arguments for an agent's process. They stay the same across restarts."""
         ...
 
+    def operator(self, name: str) -> Identity | None:
+        """Create an operator's identity, if the realm has identities."""
+        ...
+
 
 class PlainBrokers:
     """A cluster without identities, which trusts every client that knows the password."""
@@ -46,6 +51,10 @@ class PlainBrokers:
     def words(self, name: str) -> Sequence[str]:
         """Return the connection arguments for an agent's process. They stay the same across restarts."""
         return ("--realm", REALM)
+
+    def operator(self, name: str) -> Identity | None:
+        """Return None, because every client may do everything."""
+        return None
 
 
 class SecureBrokers:
@@ -69,6 +78,12 @@ class SecureBrokers:
     def words(self, name: str) -> Sequence[str]:
         """Return the connection arguments for an agent's process. They stay the same across restarts."""
         return ("--identity", str(self._files[name]))
+
+    def operator(self, name: str) -> Identity | None:
+        """Create an operator's identity."""
+        from agentbus.security import Identity  # Needs the extra.
+
+        return Identity.load(self._keys.identity(name, (), role="operator"))
 
 
 @asynccontextmanager

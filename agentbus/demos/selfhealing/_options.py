@@ -22,6 +22,7 @@ def add_options(parser: ArgumentParser) -> None:
         help=f"faults to cause, in order: any of {', '.join(FAULTS)}, or none (default: all)",
     )
     parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
+    parser.add_argument("--dashboard", action="store_true", help="also show the run on a web page; needs the extra web")
     parser.add_argument("--agents", type=int, default=12, metavar="N", help="number of agents (default 12)")
     parser.add_argument("--shards", type=int, default=16, metavar="N", help="number of parts of the work (default 16)")
     parser.add_argument("--seed", type=int, default=1, help="random seed that chooses the faults' victims (default 1)")

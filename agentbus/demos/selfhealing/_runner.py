@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -85,13 +85,16 @@ FINISH_S = 60.0
 """Seconds within which all batches should be committed and verified."""
 
 
-async def perform(plan: HealingPlan, folder: Path, screen: HealingScreen) -> HealingResult:
+async def perform(
+    plan: HealingPlan, folder: Path, screen: HealingScreen, show_link: Callable[[str], object] | None = None
+) -> HealingResult:
     """Run the demo, and return its result.
 
     Args:
         plan: the settings of the run.
         folder: an empty folder for logs and stores.
         screen: displays each event.
+        show_link: receives the link to the dashboard. Without it, no dashboard is served.
 
     Raises:
         ServerFailed: the brokers do not start.
@@ -103,6 +106,11 @@ async def perform(plan: HealingPlan, folder: Path, screen: HealingScreen) -> Hea
         cluster = place.cluster
         ports = [urlsplit(cluster.url_of(index)).port or 0 for index in range(len(cluster))]
         relay = await stack.enter_async_context(Relay(ports))
+        if show_link is not None:
+            from ._live_page import open_dashboard  # Needs the extra.
+
+            screen = page = await stack.enter_async_context(open_dashboard(place, folder, screen))
+            show_link(page.link)
         recorder = RunRecorder(plan.names, screen)
         node = await stack.enter_async_context(place.node("observer", {"observer": HealingObserver(recorder)}))
         journal = Journal(node.transport, REALM, plan.job)
