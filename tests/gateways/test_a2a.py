@@ -357,7 +357,7 @@ def test_tasks_of_a_dead_gateway_are_settled_and_removed_after_a_day():
         await asyncio.sleep(300)
         assert not await bucket.keys()
 
-    Simulation(seed=1).run(scenario, limit_s=2 * KEEP_S)
+    Simulation(seed=1, limit_s=2 * KEEP_S).run(scenario)
 
 
 async def partner(world, agent="lasting", key="anna"):
