@@ -1,4 +1,4 @@
-"""Builds the same agent with each framework, for the tests, the interop checks and the benchmark."""
+"""Builds the same agent with each framework."""
 
 from contextlib import asynccontextmanager
 
@@ -22,7 +22,7 @@ def client_of(url):
     return AsyncOpenAI(base_url=url, api_key="none", max_retries=0)
 
 
-def model_of(framework, client, name="any"):
+def model_of(framework, client, name="any", **settings):
     if framework == "pydantic-ai":
         return OpenAIChatModel(name, provider=OpenAIProvider(openai_client=client))
     if framework == "openai-agents":
@@ -32,29 +32,40 @@ def model_of(framework, client, name="any"):
         base_url=str(client.base_url),
         api_key="none",
         max_retries=0,
+        **settings,
         stream_usage=True,
         root_async_client=client,
         async_client=client.chat.completions,
     )
 
 
-def agent_of(framework, client, own=(), output=None):
-    model = model_of(framework, client)
+def agent_of(framework, client, own=(), output=None, settings=None):
+    settings = settings or {}
+    model = model_of(framework, client, **settings)
     if framework == "pydantic-ai":
-        return pydantic_ai.Agent(model, system_prompt=INSTRUCTIONS, tools=own, output_type=output or str)
+        return pydantic_ai.Agent(
+            model, system_prompt=INSTRUCTIONS, tools=own, output_type=output or str, model_settings=settings
+        )
     if framework == "openai-agents":
         tools = [agents.function_tool(each) for each in own]
-        return agents.Agent(name="any", instructions=INSTRUCTIONS, model=model, tools=tools, output_type=output)
+        return agents.Agent(
+            name="any",
+            instructions=INSTRUCTIONS,
+            model=model,
+            tools=tools,
+            output_type=output,
+            model_settings=agents.ModelSettings(**settings),
+        )
     return create_agent(model, own, system_prompt=INSTRUCTIONS, response_format=output)
 
 
 @asynccontextmanager
-async def hosting(framework, url, node, *, own=(), output=None, tools=(), kind=Hosted, **options):
+async def hosting(framework, url, node, *, own=(), output=None, tools=(), kind=Hosted, settings=None, **options):
     """Adds the agent ``support`` to the node."""
     async with client_of(url) as client:
         if framework == "langgraph" and tools:
             own, tools = [*own, *await langchain_tools(*tools, node=node)], ()
-        await node.add(kind(agent_of(framework, client, own, output), name="support", tools=tools, **options))
+        await node.add(kind(agent_of(framework, client, own, output, settings), name="support", tools=tools, **options))
         yield
 
 

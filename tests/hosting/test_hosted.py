@@ -1,6 +1,7 @@
 """One set of tests for all three frameworks against the strict scripted server, then what is special to each."""
 
 import asyncio
+import inspect
 import json
 import subprocess
 import sys
@@ -36,6 +37,8 @@ from agentbus.conversations import (
 from agentbus.conversations.sessions import read_session, session
 from agentbus.errors import AgentBusError, BudgetExceeded, DefinitionError, NoResponders
 from agentbus.security.approvals import Approvals
+from examples import frameworks as team
+from tests.conversations.test_acts import tree
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
@@ -88,6 +91,9 @@ class Script:
             yield f"Result: {last['content']}"
         elif word in names:
             yield {"name": word, "arguments": json.loads(rest or "{}")}
+        elif word == "both":
+            yield {"name": "count", "arguments": {"words": "a b"}}
+            yield {"name": "fail", "arguments": {}}
         elif word == "city":
             yield {"name": names[0], "arguments": {"name": "Oslo"}} if names else '{"name": "Oslo"}'
         elif word == "refuse":
@@ -264,17 +270,45 @@ async def test_a_caller_that_leaves_stops_the_model_and_a_failure_leaves_the_ses
 
 @every_framework
 async def test_model_calls_and_tool_calls_are_recorded(world, framework):
-    from agentbus.bidding._job_records import JobRecords
-
     async def count(words: str) -> int:
         """Counts."""
         return len(words.split())
 
     async with world.hosting(framework, own=[count], tools=["fail"]):
-        await say(world.node, 'count {"words": "a b"}')
-        await say(world.node, "fail")
-    records = repr(vars(world.node.bus.shared(JobRecords).decisions))
-    assert [records.count(each) for each in ("asks its model", "10 + 5", "calls count", "calls fail")] == [4, 4, 1, 1]
+        await say(world.node, "both")
+    causes = world.node.bus.causes
+    rows = "\n".join(
+        row
+        for number in range(1, world.node.bus.take_numbers(1))
+        for each in causes.about(f":{world.node.bus.epoch}:{number}")
+        if each is not None
+        for row in tree(each.id, [world.node])
+        if "<--" in row
+    )
+    assert "support asks its model, tokens 10 + 5" in rows
+    assert "support calls count, arguments" in rows
+    assert "result 2" in rows
+    assert "support calls fail, arguments {}, error fail failed" in rows
+
+
+async def test_the_team_of_the_example_shares_a_tool_an_approval_and_a_budget(monkeypatch):
+    assert len(inspect.getsource(team).splitlines()) <= 60
+    async with ScriptedServer(strict=True) as server, client_of(server.url) as client:
+        monkeypatch.setenv("OPENAI_BASE_URL", server.url)
+        monkeypatch.setenv("OPENAI_API_KEY", "none")
+        async with Node("memory://team", agents=[Approvals([ANNA.public])]) as node:
+            await team.add_team(node, client)
+            names = ("native", "pydantic", "openai", "langgraph")
+            for name in names:
+                ask = Ask(text='order {"item": "boat", "cents": 20000}')
+                async with node.stream(ask, Part, to=name, timeout_s=60) as answer:
+                    assert [await anext(answer), await anext(answer)][1].waits_for == "spending"
+                    ((where, call),) = await waiting(node, desks=1)
+                    await decide(node, where, call, desks=1)
+                    assert "".join([part.text async for part in answer]) == "The tool said: ordered: boat"
+            for name in names:
+                with pytest.raises(BudgetExceeded):
+                    await say(node, "hi", to=name)
 
 
 @every_framework
@@ -346,13 +380,12 @@ async def test_a_durable_turn_repeats_no_finished_call(world):
         steps = [["One. ", {"name": "quick", "arguments": {}}], [{"name": "slow", "arguments": {}}], ["Done."]]
         return steps[sum(each["role"] == "tool" for each in messages)]
 
-    options = {"own": [slow, quick], "durable": True}
     async with ScriptedServer(script, strict=True) as server, client_of(server.url) as client:
-        agent = agent_of("pydantic-ai", client, options.pop("own"))
-        async with Node("memory://hosted", agents=[Hosted(agent, name="support", **options)], drain_s=0.01):
+        agent = agent_of("pydantic-ai", client, [slow, quick])
+        async with Node("memory://hosted", agents=[Hosted(agent, name="support", durable=True)], drain_s=0.01):
             turn = asyncio.create_task(say(world.node, "go"))
             await asyncio.wait_for(started.wait(), 60)
-        await world.node.add(Hosted(agent, name="support", **options))
+        await world.node.add(Hosted(agent, name="support", durable=True))
         assert await turn == "One. Done."
     assert (calls, len(server.requests)) == (["quick", "slow", "slow"], 3)
     assert server.requests[-1]["messages"][3]["content"] == '{"a":1}'

@@ -19,6 +19,7 @@ from ...agents._decorators import rpc
 from ...agents._registration import BRINGS, NEEDS, Rpc
 from ...approvals import question_of
 from ...errors import DefinitionError, SchemaMismatch
+from ._approval_gate import gated
 from ._approvals import ApprovalRule, together
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
 from ._function_tool import FunctionTool
@@ -68,7 +69,7 @@ def tool(
             the tool called is waiting for it.
         approval: The name of an approval such as ``"spending"``, or the result of `two_of`. Each call by a model waits
             until an authorized person has approved it. The node must host `agentbus.security.approvals.Approvals`.
-            Calls from your own code do not wait.
+            Calls from your own code do not wait, except during a turn of a `Hosted` agent.
         when: Decides whether a call needs the approval, for example ``lambda call: call.cents > 10_000``. The arguments
             are attributes of `call`. If the function raises, the call needs the approval.
 
@@ -119,6 +120,7 @@ def _mark(
         setattr(function, BRINGS, BEHAVIORS)
     if approval is not None:
         setattr(function, NEEDS, approval.name)
+        return cast("F", gated(function, getattr(function, MARK), method=method))
     return cast("F", function)
 
 

@@ -1,0 +1,174 @@
+"""Hosted agents: the delay of the first token, a budget across ten processes, and a durable turn after ``kill -9``.
+
+Run ``python -m bench.hosting``. The broker is a real nats-server, and the model is the scripted server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from importlib import import_module
+from statistics import median
+from typing import Any
+
+from openai import AsyncOpenAI
+
+from agentbus import Agent, Node
+from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer, langchain_tools, tool
+from agentbus.errors import BudgetExceeded
+
+from .broker import nats_server
+from .child import Channel
+from .processes import child
+
+FRAMEWORKS = ("pydantic-ai", "openai-agents", "langgraph")
+ROUNDS = 60
+PROCESSES = 10
+
+
+class Shop(Agent):
+    def __init__(self) -> None:
+        self.orders = 0
+
+    @tool
+    async def order(self) -> str:
+        """Orders."""
+        self.orders += 1
+        return "ordered"
+
+
+def agent_of(framework: str, url: str, tools: Any = ()) -> Any:
+    """Build an agent, and import only its framework."""
+    client = AsyncOpenAI(base_url=url, api_key="none")
+    if framework == "pydantic-ai":
+        provider = import_module("pydantic_ai.providers.openai").OpenAIProvider(openai_client=client)
+        model = import_module("pydantic_ai.models.openai").OpenAIChatModel("any", provider=provider)
+        return import_module("pydantic_ai").Agent(model, tools=tools)
+    if framework == "openai-agents":
+        sdk = import_module("agents")
+        sdk.set_tracing_disabled(True)
+        model = sdk.OpenAIChatCompletionsModel("any", client)
+        return sdk.Agent(name="any", model=model, tools=[sdk.function_tool(each) for each in tools])
+    model = import_module("langchain_openai").ChatOpenAI(model="any", base_url=url, api_key="none")
+    return import_module("langchain.agents").create_agent(model, tools)
+
+
+async def alone(framework: str, agent: Any) -> AsyncIterator[object]:
+    """Yield something true for each token of a run without agentbus."""
+    if framework == "pydantic-ai":
+        async with agent.run_stream("hi") as run:
+            async for text in run.stream_text(delta=True, debounce_by=None):
+                yield text
+    elif framework == "openai-agents":
+        async for event in import_module("agents").Runner.run_streamed(agent, "hi").stream_events():
+            yield event.type == "raw_response_event" and event.data.type == "response.output_text.delta"
+    else:
+        async for message, _ in agent.astream({"messages": [("user", "hi")]}, stream_mode="messages"):
+            yield message.content
+
+
+async def hosted(node: Node, to: str, text: str = "hi", session: str = "") -> AsyncIterator[str]:
+    async with node.stream(Ask(text=text, session=session), Part, to=to, timeout_s=100) as parts:
+        async for part in parts:
+            yield part.text
+
+
+async def first_ms(tokens: AsyncIterator[object]) -> float:
+    start = time.perf_counter()
+    times = [time.perf_counter() async for token in tokens if token]
+    return (times[0] - start) * 1000
+
+
+async def first_token(bus: str) -> None:
+    async with ScriptedServer(pause_s=0.005) as server, Node(bus, agents=[Shop()]) as node, Node(bus) as caller:
+        for framework in FRAMEWORKS:
+            plain, is_graph = agent_of(framework, server.url, [Shop().order]), framework == "langgraph"
+            agent = agent_of(framework, server.url, await langchain_tools("shop", node=node) if is_graph else ())
+            budget = Budget("own", calls=100_000)
+            await node.add(Hosted(agent, name=framework, tools=[] if is_graph else ["shop"], budget=budget))
+            pairs = [
+                (await first_ms(alone(framework, plain)), await first_ms(hosted(caller, framework, session=str(n))))
+                for n in range(ROUNDS)
+            ]
+            without, within = (median(each) for each in zip(*pairs[5:], strict=True))
+            added = median(b - a for a, b in pairs[5:])
+            print(f"first token, {framework}: {within:.1f} ms, alone {without:.1f} ms, added {added:.1f} (bar: 10)")
+
+
+async def host(channel: Channel, bus: str, url: str, framework: str, name: str, durable: bool) -> dict[str, Any]:
+    """Host one agent until the parent writes a line."""
+    budget = None if durable else Budget("shared", calls=100, per="team")
+    agent = Hosted(agent_of(framework, url), name=name, budget=budget, durable=durable, tools=["shop"] * durable)
+    async with Node(bus, agents=[agent]):
+        channel.ready()
+        await channel.told(timeout_s=300)
+    return {}
+
+
+async def started(stack: AsyncExitStack, **options: Any) -> Any:
+    process = await stack.enter_async_context(child("bench.hosting:host", options, deadline_s=300))
+    stack.push_async_callback(process.kill)
+    await process.expect("ready")
+    return process
+
+
+async def shared_budget(bus: str) -> None:
+    async def spend(node: Node, name: str) -> int:
+        for answered in range(101):
+            try:
+                await first_ms(hosted(node, name))
+            except BudgetExceeded:
+                return answered
+        return 101
+
+    names = [f"worker-{number}" for number in range(PROCESSES)]
+    async with ScriptedServer() as server, Node(bus) as node, AsyncExitStack() as stack:
+        options = {"bus": bus, "url": server.url, "durable": False}
+        await asyncio.gather(
+            *(started(stack, **options, framework=FRAMEWORKS[n % 3], name=names[n]) for n in range(10))
+        )
+        answers = sum(await asyncio.gather(*(spend(node, name) for name in names)))
+        print(f"budget of 100 calls, {PROCESSES} processes: {len(server.requests)} calls, {answers} answers (bar: 100)")
+
+
+async def killed(bus: str) -> None:
+    reached, shop = asyncio.Event(), Shop()
+
+    async def script(messages: list[Any], tools: object) -> object:
+        if messages[-1]["role"] != "tool":
+            return ["Ordering. ", {"name": "order", "arguments": {}}]
+        if not reached.is_set():
+            reached.set()
+            await asyncio.Event().wait()
+        return "Done."
+
+    async def answer(node: Node) -> str:
+        return "".join([text async for text in hosted(node, "durable", session="anna")])
+
+    async with (
+        ScriptedServer(script, strict=True) as server,
+        Node(bus, agents=[shop]) as node,
+        AsyncExitStack() as stack,
+    ):
+        options = {"bus": bus, "url": server.url, "durable": True, "framework": "pydantic-ai", "name": "durable"}
+        first = await started(stack, **options)
+        turn = asyncio.create_task(answer(node))
+        await reached.wait()
+        await first.kill()
+        await started(stack, **options)
+        text, repeated = await turn, shop.orders - 1 + len(server.requests) - 3
+        print(f"kill -9 in the second model call: answer {text!r}, {repeated} finished calls repeated (bar: 0)")
+
+
+async def main(names: list[str]) -> None:
+    for part in (first_token, shared_budget, killed):
+        if not names or part.__name__ in names:
+            async with nats_server() as bus:
+                await part(bus)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1:]))
