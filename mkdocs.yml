@@ -19,6 +19,9 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
 
+extra_css:
+  - site.css
+
 plugins:
   - search
 
@@ -99,7 +102,7 @@ nav:
       - benchmarks.md
       - CHANGELOG.md
   - Reference:
-      - reference/README.md
+      - Overview: reference/README.md
       - API: reference/*
       - glossary.md
       - wire.md

@@ -36,12 +36,13 @@ def on_config(config):
     """Use GitHub's heading anchors, and list the generated reference pages in the navigation."""
     config.mdx_configs["toc"]["slugify"] = slugify(case="lower")
     generated = sorted((ROOT / "docs" / "reference").glob("[a-z]*.md"), key=_title)
+    pages = [{_title(page): f"reference/{page.name}"} for page in generated]
     [reference] = [section["Reference"] for section in config.nav if "Reference" in section]
-    reference[reference.index({"API": "reference/*"})] = {"API": [f"reference/{page.name}" for page in generated]}
+    reference[reference.index({"API": "reference/*"})] = {"API": pages}
 
 
 def _title(page):
-    return next(line for line in page.read_text("utf-8").splitlines() if line.startswith("# "))
+    return next(line[2:] for line in page.read_text("utf-8").splitlines() if line.startswith("# "))
 
 
 def on_files(files, config):
