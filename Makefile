@@ -9,6 +9,7 @@ RELEASED := .venv-released
 INTEROP := .venv-interop
 PROGRAMS := .venv-programs
 BROWSER_TOOLS := .venv-browser
+PROMETHEUS := .venv-prometheus
 LAST_RELEASE := 423dd8fd
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
@@ -25,7 +26,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub browser check bench proto reference docs site site-search format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub prometheus browser check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -82,7 +83,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub browser  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients torch llama hub browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
@@ -101,6 +102,19 @@ browser: $(BROWSER_TOOLS)/.ready  ## the dashboard in Chromium, checked by axe-c
 	@command -v chromium >/dev/null || { [ "$$(id -u)" = 0 ] && apt-get update -qq && apt-get install -y -qq chromium; } || \
 	    { echo "chromium is missing. Install it, for example with: sudo apt-get install chromium"; exit 1; }
 	PYTHONPATH=$(CURDIR)/$(BROWSER_TOOLS) $(BIN)/python -m pytest tests/interop/check_dashboard.py $(ARGS)
+
+prometheus: $(READY) $(PROMETHEUS)/.ready  ## the metrics, alert rules and Grafana queries with Prometheus and promtool
+	PATH="$(CURDIR)/$(PROMETHEUS)/usr/bin:$$PATH" $(BIN)/python -m pytest tests/interop/check_prometheus.py $(ARGS)
+
+# Debian's package is unpacked, not installed, so that no service starts.
+$(PROMETHEUS)/.ready:
+	mkdir -p $(PROMETHEUS)
+	@command -v promtool >/dev/null && command -v prometheus >/dev/null || ( cd $(PROMETHEUS) && \
+	    { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } && \
+	    { test -z "$$(apt-cache search --names-only '^promtool$$')" || apt-get download promtool; } && \
+	    for package in *.deb; do dpkg -x $$package . && rm $$package; done ) || \
+	    { echo "Prometheus could not be fetched with apt-get. Put prometheus and promtool on PATH."; exit 1; }
+	@touch $@
 
 format: $(READY)
 	$(BIN)/ruff check --fix .
@@ -148,4 +162,4 @@ $(PEERS)/.ready: pyproject.toml
 	@touch $@
 
 clean:
-	rm -rf $(VENV) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients
+	rm -rf $(VENV) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

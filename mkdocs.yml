@@ -96,6 +96,7 @@ nav:
   - Operations:
       - deployment.md
       - configuration.md
+      - guides/monitoring.md
       - guides/operating-a-realm.md
       - upgrading.md
       - SECURITY.md
