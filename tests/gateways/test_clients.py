@@ -3,7 +3,6 @@
 import asyncio
 import json
 import ssl
-import time
 
 import httpx
 import mcp_types as types
@@ -14,13 +13,8 @@ from agentbus.cli import main
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.gateways import Gateway, _clients
 from agentbus.gateways._clients_file import add_client, hash_of, parse_clients
-from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm._creation import create
-from agentbus.security.realm._identity_issuer import Wanted
-from agentbus.security.realm._permissions import Layout
-from agentbus.testing import RealmCluster
-from agentbus.testing._cluster import free_ports
+from tests.security.realms.world import World
 
 from .shop import APPROVER, Shop, Stall, bearer, events, mcp_client, served
 
@@ -31,6 +25,14 @@ PATHS = ("/mcp", "/v1/models", "/openapi.json", "/agents/till/echo", "/a2a/shop/
 def path(tmp_path, monkeypatch):
     monkeypatch.setattr(_clients, "POLL_S", 0.01)
     return tmp_path / "clients.toml"
+
+
+@pytest.fixture
+def world(tmp_path):
+    world = World(tmp_path)
+    world.start()
+    yield world
+    world.stop()
 
 
 def append(path, text):
@@ -164,14 +166,9 @@ async def test_gateway_behind_a_proxy():
         assert events(await site.http.post("/team/mcp", json=ping, headers=headers))[0]["result"] == {}
 
 
-async def test_gateway_with_tls_in_a_realm_with_identities(path, tmp_path):
-    now_s = int(time.time())
-    realm = create(tmp_path / "realm", Layout(realm="town"), now_s=now_s, servers=1, ports=free_ports(1))
-
+async def test_gateway_with_tls_in_a_realm_with_identities(path, tmp_path, world):
     def node(name, agents, *clients):
-        pair = KeyPair.create()
-        wanted = Wanted(key=pair.key, node=name, role="agent", names=(*agents, *clients))
-        return Node(identity=Identity(realm.enroll(pair, wanted, now_s, 600)), agents=agents)
+        return world.node(name, agents, names=(*agents, *clients))
 
     async def accept(context, params):
         return types.ElicitResult(action="accept", content={})
@@ -179,11 +176,14 @@ async def test_gateway_with_tls_in_a_realm_with_identities(path, tmp_path):
     key = add_client(path, "anna", [])
     APPROVER.save(tmp_path / "anna.key")
     append(path, 'budget = { calls = 2 }\napprover_key = "anna.key"')
-    tls = {"tls_cert": realm.server(1).parent / "tls/server.pem", "tls_key": realm.server(1).parent / "tls/server.key"}
+    tls = {
+        "tls_cert": world.realm.server(1).parent / "tls/server.pem",
+        "tls_key": world.realm.server(1).parent / "tls/server.key",
+    }
     plain, secure = Gateway(["shop"], port=0, clients=path), Gateway(["shop", "stall"], port=0, clients=path, **tls)
-    trust = ssl.create_default_context(cadata=realm.public.ca)
+    trust = ssl.create_default_context(cadata=world.realm.public.ca)
     async with (
-        RealmCluster(realm),
+        world.enroller(),
         node("office", {"shop": Shop(), "stall": Stall(), "approvals": Approvals([APPROVER.public])}),
         node("door", {"gateway": secure}, "anna"),
         httpx.AsyncClient(base_url=secure.url, headers=bearer(key), timeout=60, verify=trust) as http,

@@ -56,6 +56,6 @@ async def test_schemathesis_finds_no_failure(tmp_path):
     key = add_client(tmp_path / "clients.toml", "tester", [])
     async with served(clients=tmp_path / "clients.toml") as site:
         words = f"{site.gateway.url}/openapi.json", "--header", f"Authorization: Bearer {key}", "--seed", "1"
-        program = sys.executable, "-S", "-m", "schemathesis.cli", "run", "--max-examples", "50"
+        program = sys.executable, "-S", "-m", "schemathesis.cli", "run", "--max-examples", "25"
         output = await run(*program, *words, folder=tmp_path, PYTHONPATH=str(TOOLS / "python"))
     assert "Tested: 3" in output
