@@ -10,6 +10,7 @@ INTEROP := .venv-interop
 PROGRAMS := .venv-programs
 BROWSER_TOOLS := .venv-browser
 PROMETHEUS := .venv-prometheus
+GATEWAY_SUITES := .venv-gateways
 LAST_RELEASE := 423dd8fd
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
@@ -26,7 +27,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub prometheus browser check bench proto reference docs site site-search format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub gateways prometheus browser check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -83,7 +84,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients torch llama hub gateways browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
@@ -94,6 +95,9 @@ torch: $(INTEROP)/.ready  ## federated learning with torch and LoRA
 
 llama: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## language-model agents with llama-server and a small model
 	$(INTEROP_TEST) $(wildcard tests/interop/check_llama*.py) $(ARGS)
+
+gateways: $(GATEWAY_SUITES)/.ready  ## the gateway with MCP's conformance suite and schemathesis
+	$(BIN)/python -m pytest tests/interop/check_gateways.py $(ARGS)
 
 hub: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## the content store with a Hugging Face model, Parquet and kubo
 	$(INTEROP_TEST) $(wildcard tests/interop/check_content*.py) $(ARGS)
@@ -156,10 +160,19 @@ $(PROGRAMS)/.ready:
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(PROGRAMS) --channel conda-forge $(INTEROP_PROGRAMS)
 	@touch $@
 
+$(GATEWAY_SUITES)/.ready: | $(READY)
+	@command -v micromamba >/dev/null || \
+	    { echo "micromamba is missing. Install it, so that Node.js 26 can be taken from conda-forge."; exit 1; }
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(GATEWAY_SUITES)/node --channel conda-forge nodejs=26.10.0
+	PATH="$(CURDIR)/$(GATEWAY_SUITES)/node/bin:$$PATH" npm install --silent --no-audit --no-fund --no-update-notifier \
+	    --ignore-scripts --prefix $(GATEWAY_SUITES) @modelcontextprotocol/conformance@0.2.0-alpha.12
+	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/python schemathesis==4.32.5
+	@touch $@
+
 $(PEERS)/.ready: pyproject.toml
 	$(PYTHON) -m venv $(PEERS)
 	$(PEERS)/bin/python -m pip install --quiet -e '.[bench-peers]'
 	@touch $@
 
 clean:
-	rm -rf $(VENV) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients
+	rm -rf $(VENV) $(GATEWAY_SUITES) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

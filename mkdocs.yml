@@ -63,6 +63,7 @@ nav:
           - guides/team.md
           - guides/turns.md
       - Integrations:
+          - guides/gateways.md
           - guides/fastapi.md
           - guides/clients.md
       - Data and learning:

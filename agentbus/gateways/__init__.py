@@ -13,7 +13,7 @@ from importlib.util import find_spec
 
 from ..errors import ConfigurationError
 
-if not all(map(find_spec, ("a2a", "mcp", "openai", "starlette", "uvicorn"))):
+if not all(map(find_spec, ("a2a", "mcp", "nkeys", "openai", "starlette", "uvicorn"))):
     raise ConfigurationError("gateways need the SDKs of MCP and A2A. Run: pip install 'agentbus-network[gateways]'")
 
 # The A2A SDK reads this when it is imported. Its own tracing is deprecated, and warns if OpenTelemetry is installed.
