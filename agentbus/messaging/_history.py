@@ -31,6 +31,8 @@ EQUAL_S = 1.0
 """The shortest time between two entries for equal failures."""
 MAX_QUEUED = 1024
 """The number of entries that may wait. Beyond that, the oldest failures and turns are dropped."""
+COLLECT_S = 0.02
+"""How long entries are collected before they are stored. The work that caused them goes first."""
 STORE_S = 5.0
 """The timeout for storing an entry."""
 CLOSE_S = 0.25
@@ -161,6 +163,7 @@ class HistoryWriter:
         self._repeats: dict[tuple[str, str, str, str, type], _Repeats] = {}
         self._task: asyncio.Task[None] | None = None
         self._stores: list[asyncio.Task[bool]] = []
+        self._soon: asyncio.TimerHandle | None = None
         self._refresh: asyncio.TimerHandle | None = None
         self._context = contextvars.Context()
         self._sent = 0
@@ -176,7 +179,12 @@ class HistoryWriter:
             del self._queue[self._queue[0][0] == "started"]
         body = {"epoch": self._bus.epoch} | {name: value for name, value in fields.items() if value}
         self._queue.append((kind, json.dumps(body, default=str).encode()))
-        if self._task is None or self._task.done():
+        if self._soon is None:
+            self._soon = self._bus.loop.call_later(COLLECT_S, self._start_writing, context=self._context)
+
+    def _start_writing(self) -> None:
+        self._soon = None
+        if self._queue and (self._task is None or self._task.done()):
             self._task = self._bus.loop.create_task(self._write(), name="history: write", context=self._context)
 
     def failure(
@@ -271,13 +279,15 @@ class HistoryWriter:
             self._closed, self._hosting = True, False
             self._plan_refresh()
             self._repeats.clear()
+            self._queue.clear()
             tasks = [task for task in (self._task, *self._stores) if task is not None and not task.done()]
             for task in tasks:
                 task.cancel()
-            if tasks:
+            if tasks and not crash:
                 await asyncio.wait(tasks)
 
     async def _flush(self) -> None:
+        self._start_writing()
         if self._task is None or not self._bus.transport.connected:
             return
         if self._works:

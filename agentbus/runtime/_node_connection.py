@@ -130,8 +130,8 @@ class NodeConnection:
             self.stream_watch.end()
             if not crash:
                 await self.bus.end_shared()
-            self.bus.close(crash=crash)
             await self.bus.shared(HistoryWriter).close(crash=crash)
+            self.bus.close(crash=crash)
             self.reporting.flush()
         if crash:
             await self.transport.close(timeout_s=0.0)

@@ -245,6 +245,7 @@ PAGES: Mapping[str, Page] = {
     "sealing": Page("Encrypted payloads", ("agentbus.security.sealing",)),
     "detection": Page("Fault and anomaly detection", ("agentbus.detection", "agentbus.detection.detectors")),
     "healing": Page("Self-healing", ("agentbus.healing",)),
+    "monitoring": Page("Monitoring", ("agentbus.monitoring",)),
     "sharding": Page("Sharding", ("agentbus.sharding",)),
     "market": Page("Auctions, reputation and escrow", ("agentbus.market", "agentbus.market.escrow")),
     "agreements": Page(
