@@ -56,6 +56,15 @@ def short_pauses(clock: Callable[[], float] = time.thread_time) -> Generator[Non
         gc.unfreeze()
 
 
+def collect_all() -> None:
+    """Run a full collection that also scans the objects that `short_pauses` has frozen."""
+    for hook in gc.callbacks:
+        if isinstance(hook, _Collections):
+            hook.scan_all_next()
+    if gc.isenabled():
+        gc.collect()
+
+
 class _Collections:
     """A `gc.callbacks` hook that freezes the survivors of slow collections."""
 
@@ -66,6 +75,9 @@ class _Collections:
         self._began_s = 0.0
         self._due = True  # whether the next full collection scans all objects
         self._in_use = 0  # allocated blocks after the last complete scan
+
+    def scan_all_next(self) -> None:
+        self._due = True
 
     def __call__(self, phase: str, info: Mapping[str, int]) -> None:
         if info["generation"] < 2:

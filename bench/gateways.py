@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import socket
 import sys
@@ -160,6 +161,7 @@ async def crowd(node: Node, port: int, pid: int, protocol: str) -> tuple[float, 
         await reader.readuntil(b"holding")
         return writer
 
+    await asyncio.sleep(0.5)  # The previous round ends first.
     async with asyncio.timeout(60):
         writers = await asyncio.gather(*(connect() for _ in range(CLIENTS)))
         assert await open_turns(node) == CLIENTS
@@ -198,6 +200,7 @@ async def main() -> None:
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["agent"]:
+        logging.basicConfig(level=logging.WARNING)
         run(Stall(), url=BROKER)
     elif sys.argv[1:2] == ["alone"]:
         serve_alone(int(sys.argv[2]))

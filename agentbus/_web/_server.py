@@ -180,6 +180,7 @@ class _GuardedProtocol(H11Protocol):
         self._transports.discard(self.transport)
         super().connection_lost(exc)
         self._unset_keepalive_if_required()
+        self.app, self.app_state = self._application, {}  # Both referred to this object, which made cycles.
 
     def data_received(self, data: bytes) -> None:
         if self._refused:

@@ -22,6 +22,7 @@ from .._web import WebServer, checked_public_url, error_response, is_loopback, w
 from ..agents._agent import Agent
 from ..agents._context import Context
 from ..agents._decorators import lifespan
+from ..collector import collect_all
 from ..errors import AgentBusError, ConfigurationError
 from ._a2a_server import a2a_routes
 from ._catalog import Catalog
@@ -31,6 +32,10 @@ from ._mcp_server import mcp_routes
 from ._openai_chat import chat_routes
 from ._plain_http import http_routes
 from ._responses import failure_response
+
+BURST = 200
+"""The number of concurrent requests after which we collect garbage."""
+COLLECT_AFTER_S = 0.05
 
 PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRoute]]]] = [
     mcp_routes,
@@ -129,6 +134,7 @@ class _Admission:
 
     def __init__(self, app: ASGIApp, registry: ClientRegistry) -> None:
         self._app, self._registry = app, registry
+        self._open = self._peak = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         scheme, _, key = Headers(scope=scope).get("authorization", "").partition(" ")
@@ -143,7 +149,19 @@ class _Admission:
         else:
             abort = scope["state"]["abort"]
             client.connections.add(abort)
+            self._open += 1
+            self._peak = max(self._peak, self._open)
             try:
                 await self._app({**scope, "user": client}, receive, send)
             finally:
                 client.connections.discard(abort)
+                self._open -= 1
+                self._collect_after_burst()
+
+    def _collect_after_burst(self) -> None:
+        """The SDKs leave reference cycles, and `short_pauses` has frozen those of long requests. Without a complete
+        collection, each burst would add to the memory until the memory has doubled.
+        """
+        if self._peak >= BURST and self._open <= self._peak // 20:
+            self._peak = self._open
+            asyncio.get_running_loop().call_later(COLLECT_AFTER_S, collect_all)

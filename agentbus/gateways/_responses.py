@@ -47,6 +47,7 @@ class Keepalive:
 
     def __exit__(self, *_: object) -> None:
         self._task.cancel()
+        del self._task  # The cancelled task refers to this object, which would make a cycle.
 
     def touch(self) -> None:
         self._due_at = self._now() + KEEPALIVE_S
