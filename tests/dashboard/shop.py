@@ -90,7 +90,7 @@ async def scripted(messages, tools):
     else:
         name = "track" if "parcel" in messages[-1]["content"] else "availability"
         yield {"name": name, "arguments": {"item": "boat"}}
-    yield Usage(input_tokens=1200, output_tokens=90)
+    yield Usage(1200, 90)
 
 
 class Assistant(Agent):

@@ -13,10 +13,11 @@ import pytest
 from starlette.responses import Response
 from starlette.routing import Route
 
-from agentbus import Agent, ConfigurationError, Node, Refused
+from agentbus import Agent, Node, Refused
 from agentbus._inspection._discovery import Service
 from agentbus._web import WebServer, web_app
 from agentbus.demos._temporary_realm import secured
+from agentbus.errors import ConfigurationError
 from agentbus.faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_SUSPECTED, PeerEvent
 from agentbus.healing._codec import HealingAction
 from agentbus.messaging._history import HistoryEntry, HistoryWriter
@@ -32,7 +33,18 @@ from tests.waiting import until
 
 from .shop import Stock, fail, troubled_shop
 
-URL = "memory://dashboard"
+
+@pytest.fixture
+def server(tmp_path):
+    running = NatsServer(tmp_path).start()
+    yield running
+    running.stop(kill=True)
+
+
+@pytest.fixture
+def url(server):
+    """A real broker, because the broker in memory does not stamp entries with the time of day."""
+    return server.url
 
 
 @pytest.fixture(autouse=True)
@@ -41,19 +53,22 @@ def quick_rounds(monkeypatch):
 
 
 @asynccontextmanager
-async def opened(folder, url=URL, **options):
+async def opened(folder, url=None, **options):
     identity = options.get("identity")
     node = Node(identity=identity) if identity else Node(url, realm="shop")
-    async with node, Dashboard(node, folder=folder, **options) as dashboard:
-        async with httpx.AsyncClient(base_url=dashboard.local_url, trust_env=False, timeout=60) as page:
-            page.headers["Authorization"] = f"Bearer {dashboard.link.partition('token=')[2]}"
-            page.dashboard = dashboard
-            yield page
+    async with (
+        node,
+        Dashboard(node, folder=folder, **options) as dashboard,
+        httpx.AsyncClient(base_url=dashboard.local_url, trust_env=False, timeout=60) as page,
+    ):
+        page.headers["Authorization"] = f"Bearer {dashboard.link.partition('token=')[2]}"
+        page.dashboard = dashboard
+        yield page
 
 
 async def view(page, path, condition=lambda view: True):
     """Return a view as soon as the condition holds for it."""
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 15
     while True:
         answer = (await page.get(f"/api/{path}")).raise_for_status().json()
         if condition(answer["view"]):
@@ -70,9 +85,9 @@ async def act(page, name, **body):
     return await page.post(f"/api/actions/{name}", json=body)
 
 
-async def test_problems_and_controls_of_a_troubled_shop(tmp_path):
-    async with troubled_shop(URL) as shop:
-        async with opened(tmp_path, signer=(shop.anna, b"")) as page:
+async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
+    async with troubled_shop(url) as shop:
+        async with opened(tmp_path, url, signer=(shop.anna, b"")) as page:
             kinds = {"Failing", "Given up", "Vanished", "Tool", "Retried", "Dead letters", "Approval", "Budget"}
             found = problems(await view(page, "problems", lambda v: kinds <= {p["kind"] for p in v["problems"]}))
             assert found["given_up/back-1/labels"]["error"] == "OSError: the printer is offline"
@@ -116,7 +131,7 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path):
             assert (await act(page, "dismiss", key="vanished/back-2")).is_success
             link = page.dashboard.link
 
-        async with opened(tmp_path, read_only=True, signer=(shop.anna, b"")) as page:
+        async with opened(tmp_path, url, read_only=True, signer=(shop.anna, b"")) as page:
             assert page.dashboard.link.partition("?")[2] == link.partition("?")[2]
             entries = (await view(page, "history?q=action"))["entries"]
             done = [entry["summary"].split()[0] for entry in entries if entry["kind"] == "action"]
@@ -128,8 +143,8 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path):
             assert (await act(page, "cancel", id=shop.turn)).status_code == 403
 
 
-async def test_access_needs_the_token_and_an_own_address(tmp_path):
-    async with opened(tmp_path, public_url="https://example.org/ops") as page:
+async def test_access_needs_the_token_and_an_own_address(tmp_path, url):
+    async with opened(tmp_path, url, public_url="https://example.org/ops") as page:
         token = page.headers.pop("Authorization").removeprefix("Bearer ")
         assert page.dashboard.link == f"https://example.org/ops/?token={token}"
         assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600
@@ -152,7 +167,7 @@ async def test_access_needs_the_token_and_an_own_address(tmp_path):
             Dashboard(page.dashboard.facts.node, folder=tmp_path)
 
 
-async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp_path):
+async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp_path, url):
     statuses, posts = [500], []
 
     async def hook(request):
@@ -162,23 +177,23 @@ async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp
         return Response()
 
     server = WebServer(web_app([Route("/hook", hook, methods=["POST"])]))
-    async with server, Node(URL, realm="shop", agents=[Stock()]) as node:
+    async with server, Node(url, realm="shop", agents=[Stock()]) as node:
         await fail(node, "<!channel>")
-        async with opened(tmp_path, notify=f"{server.url}/hook") as page:
+        async with opened(tmp_path, url, notify=f"{server.url}/hook") as page:
             await until(lambda: list(tmp_path.glob("notified-*")))
             assert posts[0]["link"] == f"{page.dashboard.url}/?problem=failure%2Fstock%2Freserve"
             assert "&lt;!channel&gt;" in posts[0]["text"]
         await node.add(Stock(), name="annex")
         node.bus.shared(HistoryWriter).add("model_failure", agent="annex", name="gpt-x", error_type="Busy")
-        async with opened(tmp_path, notify=f"{server.url}/hook"):
+        async with opened(tmp_path, url, notify=f"{server.url}/hook"):
             await until(lambda: len(posts) > 1)
     assert [post["title"] for post in posts] == ["stock.reserve fails", "Model gpt-x of annex fails"]
     assert (tmp_path / "token").read_text().strip() not in json.dumps(posts)
 
 
-async def test_polling_runs_only_while_somebody_watches(tmp_path, monkeypatch):
+async def test_polling_runs_only_while_somebody_watches(tmp_path, url, monkeypatch):
     monkeypatch.setattr(_network, "WATCHED_S", 0.1)
-    async with Node(URL, realm="shop", agents=[Stock()]) as node, opened(tmp_path) as page:
+    async with Node(url, realm="shop", agents=[Stock()]) as node, opened(tmp_path, url) as page:
         facts = page.dashboard.facts
         await fail(node, "oars")
         assert facts.fleet.at_s is None
@@ -186,10 +201,10 @@ async def test_polling_runs_only_while_somebody_watches(tmp_path, monkeypatch):
         await until(lambda: not any(fresh.is_set() for name, fresh in facts._fresh.items() if name != "Budgets"))
 
 
-async def test_search_reads_entries_that_are_not_in_memory(tmp_path, monkeypatch):
+async def test_search_reads_entries_that_are_not_in_memory(tmp_path, url, monkeypatch):
     for module in (_history_index, _network):
         monkeypatch.setattr(module, "RECENT", 10)
-    async with Node(URL, realm="shop") as node, opened(tmp_path) as page:
+    async with Node(url, realm="shop") as node, opened(tmp_path, url) as page:
         for number in range(150):
             node.bus.shared(HistoryWriter).add("failure", agent="stock", text=f"<{number}>")
         await view(page, "problems", lambda v: [p["count"] for p in v["problems"]] == [150])
@@ -200,8 +215,8 @@ async def test_search_reads_entries_that_are_not_in_memory(tmp_path, monkeypatch
         assert [e["error"] for e in first["entries"] + rest["entries"]] == [f"<{n}>" for n in reversed(range(150))]
 
 
-async def test_a_tile_shows_the_steps_of_healing(tmp_path):
-    async with Node(URL, realm="shop") as node, opened(tmp_path) as page:
+async def test_a_tile_shows_the_steps_of_healing(tmp_path, url):
+    async with Node(url, realm="shop") as node, opened(tmp_path, url) as page:
         await view(page, "nodes")
         for kind in (PEER_EVENT_KIND_SUSPECTED, PEER_EVENT_KIND_FAILED):
             for witness in ("b", "c"):
@@ -210,7 +225,7 @@ async def test_a_tile_shows_the_steps_of_healing(tmp_path):
         await view(page, "nodes", lambda v: [tile["state"] for tile in v["nodes"]] == ["agreed"])
         await node.publish(HealingAction(kind="failed", node="a", epoch=1, action="restart", by="b"), topic="restart.b")
         await view(page, "nodes", lambda v: v["nodes"][0]["state"] == "healing")
-        async with Node(URL, realm="shop", name="a", agents=[Stock()]):
+        async with Node(url, realm="shop", name="a", agents=[Stock()]):
             (tile,) = (await view(page, "nodes", lambda v: v["nodes"][0]["state"] == "healed"))["nodes"]
     steps = [(step["stage"], step["by"]) for step in tile["steps"]]
     assert steps == [("detected", 2), ("agreed", 2), ("healing", 1), ("healed", 1)]
@@ -218,7 +233,8 @@ async def test_a_tile_shows_the_steps_of_healing(tmp_path):
 
 async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
     async with secured(tmp_path, Layout(realm="shop")) as realm:
-        async with Node(identity=Identity.load(realm.identity("back", ["stock"])), agents=[Stock()]) as node:
+        back = Identity.load(realm.identity("back", ["stock"]))
+        async with Node(identity=back, agents=[Stock()]) as node:
             for role, controls in (("operator", ["retry", "drop", "cancel", "dismiss"]), ("observer", [])):
                 async with opened(tmp_path, identity=Identity.load(realm.identity(role, [], role=role))) as page:
                     await view(page, "problems", lambda v: v["agents"] and v["complete"])
@@ -228,24 +244,20 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
                     assert (answer["controls"], bool(answer["notices"])) == (controls, role == "observer")
 
 
-async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_path, monkeypatch):
+async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_path, server, monkeypatch):
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
-    server = NatsServer(tmp_path).start()
-    try:
-        async with running("dashboard", "--url", server.url, "--port", "0", "--json") as process:
-            printed = json.loads(await line(process.stdout))
-            async with httpx.AsyncClient(base_url=printed["url"], trust_env=False, timeout=60) as page:
-                assert "<main" in (await page.get(printed["link"], follow_redirects=True)).text
-                async with Node(server.url, agents={"idle": Agent()}, drain_s=0.1):
-                    await view(page, "problems", lambda v: v["agents"] == 1 and v["complete"])
-                    server.kill()
-                    facts = await view(page, "problems", lambda v: not v["complete"])
-                answer = (await page.get("/api/problems")).json()
-            assert (facts["agents"], facts["problems"], answer["connected"]) == (1, [], False)
-            assert answer["age_s"] > 0
-            assert (await end(process, signal.SIGTERM)).status == 0
-    finally:
-        server.stop(kill=True)
+    async with running("dashboard", "--url", server.url, "--port", "0", "--json") as process:
+        printed = json.loads(await line(process.stdout))
+        async with httpx.AsyncClient(base_url=printed["url"], trust_env=False, timeout=60) as page:
+            assert "<main" in (await page.get(printed["link"], follow_redirects=True)).text
+            async with Node(server.url, agents={"idle": Agent()}, drain_s=0.1):
+                await view(page, "problems", lambda v: v["agents"] == 1 and v["complete"])
+                server.kill()
+                facts = await view(page, "problems", lambda v: not v["complete"])
+            answer = (await page.get("/api/problems")).json()
+        assert (facts["agents"], facts["problems"], answer["connected"]) == (1, [], False)
+        assert answer["age_s"] > 0
+        assert (await end(process, signal.SIGTERM)).status == 0
 
 
 @pytest.mark.parametrize(

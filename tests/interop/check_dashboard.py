@@ -104,7 +104,8 @@ async def test_each_view_and_control(server, tmp_path):
         await expect(page.get_by_role("alert")).to_contain_text("server does not answer")
 
         async with troubled_shop(server.url) as shop:
-            async with Dashboard(node, folder=tmp_path, **options | {"signer": (shop.anna, b"")}) as dashboard:
+            options["signer"] = shop.anna, b""
+            async with Dashboard(node, folder=tmp_path, **options) as dashboard:
                 # A notification's link is opened from another site, so the first request has no cookie.
                 await page.goto(f"data:text/html,<a href='{dashboard.url}/?problem=vanished/back-2'>open</a>")
                 await page.get_by_role("link").click()

@@ -56,9 +56,10 @@ class QueueTrend:
 
 @dataclass(slots=True)
 class Silence:
-    """The consecutive rounds that a node has missed."""
+    """The consecutive rounds that a node has missed, and the agents of its last answer."""
 
     since_s: float
+    agents: list[str]
     misses: int = 0
 
 
@@ -87,9 +88,12 @@ class Fleet:
             self.rates, self.samples, self.queues = {}, {}, {}
         else:
             self._sample(services, now_s - self.at_s, now_s)
-        self.at_s, self.services = now_s, {service.id: service for service in services}
+        before, self.at_s, self.services = self.services.values(), now_s, {service.id: service for service in services}
         self._follow_queues(now_s)
-        self.silent = {node: self.silent.get(node) or Silence(now_s) for node in set(expected) - self.nodes()}
+        self.silent = {
+            node: self.silent.get(node) or Silence(now_s, [each.name for each in before if each.node == node[0]])
+            for node in set(expected) - self.nodes()
+        }
         for silence in self.silent.values():
             silence.misses += 1
 

@@ -80,7 +80,7 @@ class PageViews:
             "age_s": None if facts.polled_s is None else time.time() - facts.polled_s,
             "connected": facts.node.transport.connected,
             "notices": [
-                *(f"{source}: not read. {error[:1000]}" for source, error in facts.errors.items()),
+                *(f"{source}: {error[:1000]}" for source, error in facts.errors.items()),
                 *facts.notices,
             ],
             "counts": {key: len(found) for key, found in counts.items()},
@@ -115,6 +115,8 @@ class PageViews:
                 for where, agent in self._facts.history.given_up
                 if where == node and f"given_up/{node}/{agent}" in keys
             ]
+            lost = (name for (where, _), silence in fleet.silent.items() if where == node for name in silence.agents)
+            agents += [] if services else [{"name": name, "state": "lost", "problem": False} for name in lost]
             agents.sort(key=lambda agent: not agent["problem"] and agent["state"] == "running")
             state = incident.stage if incident else "running" if services else "silent"
             if f"vanished/{node}" in keys and state in ("silent", "healed", "injected"):
