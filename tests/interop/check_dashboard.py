@@ -44,9 +44,11 @@ async def browser_page():
     assert errors == []
 
 
-async def screenshot(page, name, **options):
-    if folder := os.environ.get("SCREENSHOTS"):
-        await page.screenshot(path=f"{folder}/dashboard-{name}.png", **options)
+async def screenshot(page, name):
+    if (folder := os.environ.get("SCREENSHOTS")) and name:
+        height = min(await page.evaluate("document.body.offsetHeight"), 900)
+        clip = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": height}
+        await page.screenshot(path=f"{folder}/dashboard-{name}.png", full_page=True, clip=clip)
 
 
 async def check_accessibility(page):
@@ -127,16 +129,21 @@ async def look_at_views(page):
     await follow(page, "Conversations")
     await check_view(page, "conversations", "of 3.5 cents")
     await follow(page, "bert", "main")
-    await check_view(page, "conversation", "A conversation of")
+    await check_view(page, "", "A conversation of")
     await follow(page, re.compile(r"\d\d:\d\d"), "main")
     await check_view(page, "turn", "assistant asks stock")
     await follow(page, "History")
-    await page.get_by_role("searchbox").fill("back-1 lookuperror")
+    await page.get_by_role("searchbox").fill("assistant")
     await page.keyboard.press("Enter")
     await expect(page.locator("main")).not_to_contain_text("shipping")
+    await expect(page.locator("main")).to_contain_text("session cleo")
+    await screenshot(page, "history")
+    await page.get_by_role("searchbox").fill("back-1 lookuperror")
+    await page.keyboard.press("Enter")
+    await expect(page.locator("main")).not_to_contain_text("session cleo")
     await page.reload()
     await page.get_by_text("Traceback").first.press("Enter")
-    await check_view(page, "history", "no shelf for sail")
+    await check_view(page, "", "no shelf for sail")
     await expect(page.locator("pre").first).to_be_visible()  # An open traceback survives the updates.
     await follow(page, "stock", "main")
     await check_view(page, "agent", "Knows what is in the warehouse")

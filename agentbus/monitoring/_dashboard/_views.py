@@ -126,6 +126,7 @@ class PageViews:
             tiles.append(
                 {
                     **tile,
+                    "silent": not services and node in self._facts.history.running,
                     "started_s": _started_s(services[0]) if services else None,
                     "rate": sum(fleet.rates.get(service.id, 0.0) for service in services),
                     "steps": [{"at_s": s.at_s, "stage": s.stage, "text": s.text, "by": len(s.by)} for s in steps],

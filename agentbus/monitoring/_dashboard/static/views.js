@@ -55,6 +55,7 @@ function nodes({ nodes }) {
       { "data-key": node.key },
       h("div.row", h("h2", node.name), state(node.state)),
       node.started_s && h("p.muted.small", `up ${duration(clock.now - node.started_s)} · ${number(node.rate)} messages/s`),
+      node.silent && h("p.muted.small", "does not answer"),
       node.agents.length > 0 && h("ul.chips", node.agents.map(chip)),
       node.more.length > 0 &&
         h("details", h("summary", plural(node.more.length, "more agent")), h("ul.chips", node.more.map(chip))),
