@@ -163,6 +163,8 @@ class AgentHost(ABC):
         for spec in (*type(self.agent).behaviors.on, *type(self.agent).behaviors.rpc):
             middleware = adapted((*self._node.middleware, *spec.middleware), self, spec)
             method = getattr(self.agent, spec.name)
+            if isinstance(spec, RpcSpec) and spec.meter is not None:
+                method = spec.meter.wrap(self.agent, spec, method)
             speaks = isinstance(spec, RpcSpec) and spec.parts
             handler: Handler = stack(in_parts(method) if speaks else method, middleware)
             key = self._key(spec)

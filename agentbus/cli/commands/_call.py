@@ -9,6 +9,9 @@ for example from --import, --descriptors or --proto, the JSON is checked before 
 reported.
 
 A streaming reply is printed chunk by chunk, as it arrives.
+
+A behavior with a price needs --pay. The command then pays from the escrow account of the buyer's name, and reports the
+amount on standard error. 'agentbus hire ls' shows the prices.
 """
 
 from __future__ import annotations
@@ -22,15 +25,15 @@ from functools import partial
 
 from agentbus._inspection._discovery import ServiceEndpoint
 from agentbus._inspection._queries import CommandConnection
-from agentbus.errors import DeadlineExceeded, Unauthorized
+from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
 from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.observability._terminal import json_text
 from agentbus.transports._interface import Headers
 
 from .. import _output as output
-from .._common_options import add_link, add_types, read_json, seconds
+from .._common_options import add_link, add_types, count, read_json, seconds
 from .._error_output import UsageError
-from .._framed_request import RequesterNode, asker, parts_of
+from .._framed_request import NAME, RequesterNode, asker, parts_of
 from .._input import read_json_input
 from .._types._endpoint_lookup import endpoint_of, link_of
 from .._types._message_decoding import as_text
@@ -52,6 +55,13 @@ def configure(parser: ArgumentParser) -> None:
         metavar="TIME",
         help=f"how long to wait for the reply, or for each chunk of a streaming reply (default: {TIMEOUT_S:g} s)",
     )
+    paying = parser.add_argument_group("paying")
+    paying.add_argument(
+        "--pay", type=count, metavar="LIMIT", help="hire a priced behavior, and pay at most LIMIT ticks"
+    )
+    paying.add_argument("--buyer", metavar="NAME", help=f"the buyer's name if there is no identity (default: {NAME})")
+    paying.add_argument("--account", metavar="NAME", help="the account that pays (default: the buyer's name)")
+    paying.add_argument("--ledger", metavar="NAME", help="the escrow ledger (default: escrow)")
     add_link(parser)
     add_types(parser)
 
@@ -59,6 +69,12 @@ def configure(parser: ArgumentParser) -> None:
 def execute(arguments: Namespace) -> int:
 
     agent, kind, text = _words(arguments)
+    if arguments.pay is None and (arguments.buyer or arguments.account or arguments.ledger):
+        raise UsageError("--buyer, --account and --ledger apply only to a paid call. Add --pay LIMIT")
+    if arguments.pay is not None and arguments.any:
+        raise UsageError("--pay cannot be combined with --any. Name an agent that 'agentbus hire ls' shows")
+    if arguments.buyer and arguments.identity is not None:
+        raise UsageError("with an identity, the buyer is the identity's node. Leave out --buyer")
     asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
     return 0
 
@@ -82,8 +98,11 @@ async def ask(arguments: Namespace, agent: str, kind: str, text: str) -> None:
     Raises the agent's error, or the error that prevented the request.
     """
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
-    way = _unsigned if arguments.identity is None else _signed
-    async with asker(arguments) as node, aclosing(way(node, arguments, known, agent, kind, text)) as answer:
+    way = _hired if arguments.pay is not None else _unsigned if arguments.identity is None else _signed
+    async with (
+        asker(arguments, arguments.buyer or NAME) as node,
+        aclosing(way(node, arguments, known, agent, kind, text)) as answer,
+    ):
         async for value in answer:
             # Print in a thread, so that a paused reader of the output does not stall the connection.
             await asyncio.to_thread(_print, value, arguments.json)
@@ -158,6 +177,34 @@ async def _signed(
     async with aclosing(_framed(node, arguments, known, agent, endpoint, text)) as parts:
         async for part in parts:
             yield part
+
+
+async def _hired(
+    node: RequesterNode, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
+) -> AsyncGenerator[object]:
+    """Yield the reply chunks of a request on a tab, and report what was paid."""
+    from agentbus.hire import EscrowPayments, hire, listings
+
+    endpoint = await endpoint_of(node, arguments, known, agent, kind, partial(known.parsed, text=text))
+    try:
+        found = await listings(node, to=agent, timeout_s=arguments.timeout)
+    except SchemaMismatch:  # The agent sells nothing.
+        found = []
+    listing = next((each for each in found if each.request == endpoint.request), None)
+    if listing is None:
+        raise UsageError(f"{agent}.{endpoint.name} has no price. Leave out --pay")
+    request, reply = known.parsed(listing.request, text), known.kind(listing.reply)
+    payments, tab = EscrowPayments(arguments.account, arguments.ledger or "escrow"), None
+    try:
+        async with (
+            hire(node, listing, limit=arguments.pay, payments=payments) as tab,
+            tab.stream(request, reply, idle_s=arguments.timeout) as answer,
+        ):
+            async for part in answer:
+                yield known.read(listing.reply, part.SerializeToString())
+    finally:
+        if tab is not None:
+            output.note(f"paid {tab.paid} ticks to {listing.account}")
 
 
 def _print(value: object, as_json: bool) -> None:

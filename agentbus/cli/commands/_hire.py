@@ -1,0 +1,48 @@
+"""List the services that agents offer for a price.
+
+ls shows each priced behavior with its prices in ticks: for a call, for each part of the reply, and for each byte of the
+reply. CREDIT is the most that a buyer may owe. Use 'agentbus call AGENT BEHAVIOR JSON --pay LIMIT' to hire one.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from dataclasses import asdict
+
+from .. import _output as output
+from .._common_options import Subcommand, add_link, add_subcommands, blocking, seconds
+from .._connection import a_node
+
+NUMBERS = ("CALL", "PART", "BYTE", "CREDIT")
+COLUMNS = ("AGENT", "BEHAVIOR", "REQUEST", *NUMBERS, "ACCOUNT", "DESCRIPTION")
+
+
+def configure(parser: ArgumentParser) -> None:
+    add_subcommands(parser, ACTS)
+
+
+def execute(arguments: Namespace) -> int:
+    return ACTS[arguments.act].execute(arguments)
+
+
+def _configure_ls(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--timeout", type=seconds, default=1.0, metavar="TIME", help="how long to wait for sellers (default: 1 s)"
+    )
+    add_link(parser)
+
+
+async def ls(arguments: Namespace) -> None:
+    """Print one line for each priced behavior."""
+    from agentbus.hire import listings
+
+    async with a_node(arguments) as node:
+        found = [asdict(each) for each in await listings(node, timeout_s=arguments.timeout)]
+    if arguments.json:
+        for each in found:
+            output.record(each)
+    else:
+        output.table(COLUMNS, [[str(each[column.lower()]) for column in COLUMNS] for each in found], NUMBERS)
+
+
+ACTS = {"ls": Subcommand(summary="list the priced behaviors", configure=_configure_ls, execute=blocking(ls))}

@@ -1,0 +1,36 @@
+"""Paid services: behaviors with a price, and computation that strangers run and check for one another.
+
+* A seller marks an `@rpc` with `priced`. A buyer finds it with `listings`, and calls it on the `Tab` that `hire` opens.
+* `EscrowPayments` pays on the escrow ledger. Implement `Payments` to pay in another way.
+* `compute` divides a job among `Provider` agents, which run WebAssembly with `run_wasm` (extra ``wasm``).
+"""
+
+from __future__ import annotations
+
+from ._compute import Job, compute
+from ._listings import listings
+from ._model import Listing, Payee, Payment, TabTerms
+from ._payments import EscrowPayments, Payments
+from ._priced import priced
+from ._provider import Provider
+from ._sandbox import Outcome, run_wasm
+from ._tab import Tab, TabAnswer, hire
+
+__all__ = [
+    "priced",
+    "listings",
+    "Listing",
+    "hire",
+    "Tab",
+    "TabAnswer",
+    "Payments",
+    "EscrowPayments",
+    "Payee",
+    "TabTerms",
+    "Payment",
+    "compute",
+    "Job",
+    "Provider",
+    "run_wasm",
+    "Outcome",
+]

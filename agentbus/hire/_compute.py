@@ -1,0 +1,260 @@
+"""`compute`, which runs a job at several providers and checks their results."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Iterable, MutableMapping
+from dataclasses import dataclass
+from typing import Literal
+
+from .._backoff import backoff_s
+from .._validation import check_bytes, shown
+from ..agents._context import Context
+from ..errors import (
+    AgentBusError,
+    AllFailed,
+    BudgetExceeded,
+    ConfigurationError,
+    EscrowRefused,
+    HandlerFailed,
+    PayloadTooLarge,
+    Refused,
+    TooFewReplies,
+)
+from ..messaging._serialization import clip
+from ..runtime._node import Node
+from ._codec import ChunkResult, RunChunk
+from ._listings import listings
+from ._machine import CheckedJob
+from ._model import Listing, check_amount
+from ._payments import Payments
+from ._sandbox import FUEL, MEMORY, Outcome
+from ._tab import Tab
+
+# pyright: reportPrivateUsage=false
+
+MAX_CHUNK = 32 << 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Job:
+    """A finished computation.
+
+    Attributes:
+        results: The standard output for each chunk, in the order of the chunks.
+        runs: How many results the providers delivered, including checks and repetitions.
+        cheats: The names of the providers that delivered a wrong result.
+        paid: The ticks that were paid to all providers.
+    """
+
+    results: list[bytes]
+    runs: int
+    cheats: list[str]
+    paid: int
+
+
+async def compute(
+    speaker: Node | Context,
+    address: str,
+    chunks: Iterable[bytes],
+    *,
+    limit: int,
+    check: Literal["all", "adaptive"] = "adaptive",
+    fuel: int = FUEL,
+    memory: int = MEMORY,
+    record: MutableMapping[str, int] | None = None,
+    timeout_s: float = 300.0,
+    payments: Payments | None = None,
+) -> Job:
+    """Run a program once for each chunk at the realm's `Provider` agents, check the results, and pay.
+
+    Args:
+        speaker: The buyer.
+        address: The content address of a WASI command module.
+        chunks: The standard input of each run, at most 32 MiB. A result has at most 1 MiB.
+        limit: The most ticks to pay. Checks and repetitions are paid too.
+        check: ``"all"`` runs each chunk at two providers. ``"adaptive"`` does so until a provider has ten right
+            results, and then checks random chunks, down to one in twenty.
+        fuel: The most instructions for one chunk, roughly.
+        memory: The most bytes of memory for one chunk.
+        record: The number of right results of each provider. It is updated, so pass it to the next job too.
+        timeout_s: The time after which one run counts as failed.
+        payments: As for `hire`.
+
+    Raises:
+        BudgetExceeded: `limit` cannot pay for each chunk once, or was reached later. `results` has the checked results.
+        AllFailed: Two providers report the same trap, or no two providers can deliver equal results for a chunk.
+        TooFewReplies: Fewer than two providers are running.
+        ContentNotFound: No node has the program.
+        EscrowRefused: The buyer's account cannot pay.
+        ConfigurationError, PayloadTooLarge: An argument is invalid.
+    """
+    limit = check_amount("limit", limit, 1)
+    if check not in ("all", "adaptive"):
+        raise ConfigurationError(f"check={shown(check)} is invalid. Use 'all' or 'adaptive'")
+    if not isinstance(address, str):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise ConfigurationError(f"{shown(address)} is not an address. Pass the result of `node.content.put(program)`")
+    template = RunChunk(program=address, fuel=check_amount("fuel", fuel, 1), memory=check_amount("memory", memory, 1))
+    inputs = _checked(chunks)
+    if not inputs:
+        return Job(results=[], runs=0, cheats=[], paid=0)
+    async with speaker.content.open(address):
+        found = await _providers(speaker, len(inputs), limit)
+    job = CheckedJob[Outcome](
+        len(inputs),
+        {name: _price(listing) for name, listing in found.items()},
+        limit,
+        {} if record is None else record,
+        adaptive=check == "adaptive",
+        random=random.random,
+    )
+    tabs = {name: Tab(speaker, listing, limit, payments) for name, listing in found.items()}
+    try:
+        await _JobRunner(job, tabs, template, inputs, timeout_s).run()
+    finally:
+        closed = await asyncio.gather(*(tab._close() for tab in tabs.values()), return_exceptions=True)
+    for name, error in zip(tabs, closed, strict=True):
+        if error is not None:  # the results are worth more than this error
+            speaker.log.error("could not pay a provider", provider=name, error=str(error))
+    results = [chunk.result.output for chunk in job.chunks]
+    return Job(results=results, runs=job.runs, cheats=job.cheats, paid=sum(tab.paid for tab in tabs.values()))
+
+
+def _checked(chunks: Iterable[bytes]) -> list[bytes]:
+    if isinstance(chunks, bytes | bytearray | str):
+        raise ConfigurationError("chunks must be a list of bytes objects. For one chunk, write [chunk]")
+    inputs = list(chunks)
+    for index, chunk in enumerate(inputs):
+        check_bytes(f"chunks[{index}]", chunk)
+        if len(chunk) > MAX_CHUNK:
+            raise PayloadTooLarge(f"chunk {index} has {len(chunk)} bytes. Use chunks of at most {MAX_CHUNK}")
+    return [bytes(chunk) for chunk in inputs]
+
+
+def _price(listing: Listing) -> int:
+    return listing.call + listing.part
+
+
+async def _providers(speaker: Node | Context, size: int, limit: int) -> dict[str, Listing]:
+    """Find the providers. A price for bytes is not accepted, because the cost of a run must be known in advance."""
+    found = {each.agent: each for each in await listings(speaker, RunChunk) if not each.byte}
+    if len(found) < 2:
+        running = f"only {next(iter(found))!r} is" if found else "none is"
+        raise TooFewReplies(
+            f"checking a result takes two providers, but {running} running. Start more agentbus.hire.Provider agents"
+        )
+    if (least := size * min(map(_price, found.values()))) > limit:
+        raise BudgetExceeded(
+            f"running {size} chunks once costs at least {least} ticks, which is more than limit={limit}. Raise the "
+            "limit, and allow for checks"
+        )
+    return found
+
+
+class _JobRunner:
+    """Carries out the decisions of a `CheckedJob`, with one task for each run."""
+
+    def __init__(
+        self, job: CheckedJob[Outcome], tabs: dict[str, Tab], template: RunChunk, inputs: list[bytes], timeout_s: float
+    ) -> None:
+        self._job = job
+        self._tabs = tabs
+        self._template = template
+        self._inputs = inputs
+        self._timeout_s = timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._runs: dict[asyncio.Task[Outcome], str] = {}
+        self._opened: set[str] = set()
+        self._paused: dict[str, float] = {}  # until when a provider that has failed gets no work
+        self._errors: dict[str, AgentBusError] = {}
+
+    async def run(self) -> None:
+        try:
+            while not self._job.done:
+                wait_s = self._start_runs()
+                if not self._runs:
+                    await asyncio.sleep(wait_s or 0.0)
+                    continue
+                ended, _ = await asyncio.wait(self._runs, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in self._runs if task in ended]:
+                    self._ended(self._runs.pop(task), task)
+        finally:
+            for task in self._runs:
+                task.cancel()
+            await asyncio.gather(*self._runs, return_exceptions=True)
+
+    def _start_runs(self) -> float | None:
+        """Give work to the idle providers, and return the seconds until the next timer. Raises if the job is stuck."""
+        job, now = self._job, self._loop.time()
+        if (index := job.hopeless()) is not None:
+            raise self._unsolved(index)
+        self._paused = {name: until for name, until in self._paused.items() if until > now and name in job.active}
+        job.tick(now)
+        for name in job.active:
+            if name not in self._paused and (index := job.assign(name, now)) is not None:
+                self._runs[self._loop.create_task(self._run(name, index), name=f"chunk {index} at {name}")] = name
+        if not self._runs and not self._paused:
+            if all(job.work_for(name) is None for name in job.active):
+                raise self._unsolved(next(iter(job.pending), sum(chunk.done for chunk in job.chunks)))
+            raise self._exceeded()
+        timers = [each for each in (job.tick(now), *self._paused.values()) if each is not None]
+        return min(timers) - now if timers else None
+
+    async def _run(self, name: str, index: int) -> Outcome:
+        tab = self._tabs[name]
+        if name not in self._opened:
+            self._opened.add(name)
+            await tab._open()
+        asked = RunChunk(input=self._inputs[index])
+        asked.MergeFrom(self._template)
+        reply = await tab.request(asked, ChunkResult, timeout_s=self._timeout_s)
+        return Outcome(trap=clip(reply.trap, 300)) if reply.trap else Outcome(reply.output)
+
+    def _ended(self, name: str, task: asyncio.Task[Outcome]) -> None:
+        job, now = self._job, self._loop.time()
+        try:
+            outcome = task.result()
+        except AgentBusError as error:
+            self._errors[name] = error
+            failures = job.failed(name, final=isinstance(error, Refused | ConfigurationError))
+            self._paused[name] = now + backoff_s(failures - 1, 0.2, 5.0)
+            return
+        self._errors.pop(name, None)
+        index = job.finished(name, outcome, now, doubtful=bool(outcome.trap))
+        for cheat in job.cheats:
+            self._tabs[cheat]._stop_paying()
+        chunk = job.chunks[index]
+        if chunk.witnesses and (trap := chunk.result.trap):
+            error = AllFailed(
+                f"the program fails on chunk {index}: {trap}. Two providers report this trap. Correct the program or "
+                "the chunk, or raise fuel or memory",
+                failures={witness: HandlerFailed(trap, error_type="Trap") for witness in sorted(chunk.witnesses)},
+            )
+            error.retryable = False
+            raise error
+
+    def _unsolved(self, index: int) -> AgentBusError:
+        errors = self._errors
+        if errors and not self._job.active and all(isinstance(error, EscrowRefused) for error in errors.values()):
+            return next(iter(errors.values()))
+        results = self._job.chunks[index].results
+        reasons = [f"{name}: {clip(str(error), 300)}" for name, error in list(errors.items())[:5]]
+        if len(results) > 1:
+            reasons.insert(0, f"the results of {', '.join(sorted(results))} all differ")
+        if self._job.cheats:
+            reasons.append(f"{', '.join(self._job.cheats)} cheated")
+        return AllFailed(
+            f"no two providers deliver the same result for chunk {index} ({'; '.join(reasons)}). Correct the cause, or "
+            "start more providers",
+            failures=errors,
+        )
+
+    def _exceeded(self) -> BudgetExceeded:
+        chunks = self._job.chunks
+        checked = {index: chunk.result.output for index, chunk in enumerate(chunks) if chunk.witnesses}
+        return BudgetExceeded(
+            f"the job has reached its limit after {self._job.runs} runs for {self._job.spent} ticks. The error's "
+            f"`results` has the {len(checked)} checked results of {len(chunks)}. Run the other chunks in a new job",
+            results=checked,
+        )

@@ -1,0 +1,249 @@
+"""Decides which provider runs which chunk, and which results are believed. Pure.
+
+A result is *checked* when two providers agree on it. A provider whose result differs from a checked result is a cheat.
+Its other results are then withdrawn, so a chunk that seemed done may have to run again.
+
+Reference: D. Anderson, "BOINC: A Platform for Volunteer Computing" (2020), adaptive replication.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator, Mapping, MutableMapping
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Generic, TypeVar
+
+V = TypeVar("V", bound=Hashable)
+
+TRUSTED = 10
+"""The number of right results after which only a sample of a provider's results is checked."""
+LEAST_SHARE = 1 / 20
+STRAGGLER = 3.0
+"""A run that takes this many times the median is also given to another provider."""
+MIN_STRAGGLER_S = 1.0
+"""Shorter runs are never repeated, because ordinary jitter would make the buyer pay twice."""
+STRIKES = 3
+"""The failures in a row after which a provider gets no new chunks, and the most attempts of a provider at one chunk."""
+
+
+@dataclass(slots=True)
+class Chunk(Generic[V]):
+    """The progress of one chunk.
+
+    Attributes:
+        results: The result of each provider that is not known to cheat.
+        running: The providers that run the chunk, and whether each of these runs is overdue.
+        failures: The number of failed runs of each provider.
+        check: Whether two providers must agree.
+        witnesses: The providers that agree on the result. It is empty while the result is unchecked.
+    """
+
+    results: dict[str, V] = field(default_factory=dict[str, V])
+    running: dict[str, bool] = field(default_factory=dict[str, bool])
+    failures: Counter[str] = field(default_factory=Counter[str])
+    check: bool = False
+    witnesses: set[str] = field(default_factory=set[str])
+
+    @property
+    def done(self) -> bool:
+        return bool(self.witnesses) or (not self.check and len(self.results) == 1)
+
+    @property
+    def result(self) -> V:
+        return self.results[next(iter(self.witnesses or self.results))]
+
+    @property
+    def needs_run(self) -> bool:
+        wanted = 2 if self.check and not self.results else 1
+        return not self.done and sum(not overdue for overdue in self.running.values()) < wanted
+
+
+class CheckedJob(Generic[V]):
+    """The state of a job. A provider runs one chunk at a time.
+
+    Args:
+        size: The number of chunks.
+        prices: The price of a chunk at each provider.
+        limit: The most to spend.
+        record: The number of right results of each provider. It is updated.
+        adaptive: Whether trusted providers are checked only by samples.
+        random: Returns a number from 0 to 1 that providers cannot predict.
+
+    Attributes:
+        active: The providers that may get work.
+        pending: The chunks that were started and are not done, in order.
+        spent: The price of all results and of all runs that are under way.
+        runs: The number of results.
+    """
+
+    def __init__(
+        self,
+        size: int,
+        prices: Mapping[str, int],
+        limit: int,
+        record: MutableMapping[str, int],
+        *,
+        adaptive: bool,
+        random: Callable[[], float],
+    ) -> None:
+        self.chunks = [Chunk[V]() for _ in range(size)]
+        self.active = dict.fromkeys(prices)
+        self.cheats: list[str] = []
+        self.pending: dict[int, None] = {}
+        self.spent = self.runs = 0
+        self._prices = prices
+        self._limit = limit
+        self._record = record
+        self._adaptive = adaptive
+        self._random = random
+        self._started = 0
+        self._busy: dict[str, tuple[int, float]] = {}
+        self._streaks: dict[str, list[int]] = {name: [] for name in prices}  # the chunks that it failed in a row
+        self._durations: list[float] = []
+
+    @property
+    def done(self) -> bool:
+        return self._started == len(self.chunks) and not self.pending
+
+    def assign(self, provider: str, now: float) -> int | None:
+        """Start a run at a provider, and return the chunk's index. Returns None if there is no work for it."""
+        if provider in self._busy or self.spent + self._prices[provider] > self._limit:
+            return None
+        index = self.work_for(provider)
+        if index is None:
+            return None
+        if index == self._started:
+            self._started += 1
+            self.pending[index] = None
+        chunk, right = self.chunks[index], self._record.get(provider, 0)
+        if not self._adaptive or right < TRUSTED or self._random() < max(LEAST_SHARE, 2 / right):
+            chunk.check = True
+        chunk.running[provider] = False
+        self._busy[provider] = index, now
+        self.spent += self._prices[provider]
+        return index
+
+    def work_for(self, provider: str) -> int | None:
+        """Return the chunk that a provider should run next, if the limit allows."""
+        fresh = range(self._started, min(self._started + 1, len(self.chunks)))
+        for index in chain(self.pending, fresh):
+            if self.chunks[index].needs_run and self._may_run(provider, index) and self._preferred(provider, index):
+                return index
+        return None
+
+    def _may_run(self, provider: str, index: int) -> bool:
+        chunk, streak = self.chunks[index], self._streaks[provider]
+        if provider not in self.active or provider in chunk.results or provider in chunk.running:
+            return False
+        return chunk.failures[provider] < STRIKES and (len(set(streak)) < STRIKES or index in streak)
+
+    def _preferred(self, provider: str, index: int) -> bool:
+        """Whether no better provider could run the chunk. Providers that have failed it come last. A provider that is
+        too expensive for the whole job is used only if cheaper ones cannot help.
+        """
+
+        def rank(name: str) -> tuple[int, int]:
+            price = self._prices[name]
+            return self.chunks[index].failures[name], price if price * len(self.chunks) > self._limit else 0
+
+        own = rank(provider)
+        return own == (0, 0) or not any(
+            rank(other) < own and self._may_run(other, index) and not self._overdue(other) for other in self.active
+        )
+
+    def _overdue(self, provider: str) -> bool:
+        return provider in self._busy and self.chunks[self._busy[provider][0]].running[provider]
+
+    def hopeless(self) -> int | None:
+        """Return a chunk that no remaining provider can complete, or None."""
+        if not self.active:
+            return next(iter(self.pending), self._started)
+        for index in self.pending:
+            if not self.chunks[index].running and not any(self._could_run(name, index) for name in self.active):
+                return index
+        return None
+
+    def _could_run(self, provider: str, index: int) -> bool:
+        chunk = self.chunks[index]
+        return provider not in chunk.results and chunk.failures[provider] < STRIKES
+
+    def tick(self, now: float) -> float | None:
+        """Mark the runs that take too long, and return when the next run will."""
+        if not self._durations:
+            return None
+        allowed_s = max(MIN_STRAGGLER_S, STRAGGLER * self._durations[len(self._durations) // 2])
+        for provider, (index, began) in self._busy.items():
+            if now >= began + allowed_s:
+                self.chunks[index].running[provider] = True
+        return min((began + allowed_s for _, began in self._busy.values() if now < began + allowed_s), default=None)
+
+    def failed(self, provider: str, *, final: bool = False) -> int:
+        """End a run without a result, and return the provider's failures in a row. `final` excludes the provider."""
+        index, _ = self._end_run(provider)
+        self.spent -= self._prices[provider]
+        self.chunks[index].failures[provider] += 1
+        self._streaks[provider].append(index)
+        if final:
+            self.active.pop(provider, None)
+        self._drop_failing()
+        return len(self._streaks[provider])
+
+    def finished(self, provider: str, result: V, now: float, *, doubtful: bool = False) -> int:
+        """End a run with its result, and return the chunk's index. A `doubtful` result is always checked."""
+        index, began = self._end_run(provider)
+        self.runs += 1
+        if provider in self.cheats:
+            return index
+        insort(self._durations, now - began)
+        self._streaks[provider].clear()
+        chunk = self.chunks[index]
+        chunk.results[provider] = result
+        chunk.check = chunk.check or doubtful or len(chunk.results) > 1
+        for cheat in list(self._compare(chunk)):
+            self._exclude(cheat)
+        self._update(index)
+        self._drop_failing()
+        return index
+
+    def _end_run(self, provider: str) -> tuple[int, float]:
+        index, began = self._busy.pop(provider)
+        del self.chunks[index].running[provider]
+        return index, began
+
+    def _compare(self, chunk: Chunk[V]) -> Iterator[str]:
+        """If two results agree, credit their providers, and yield the providers of other results."""
+        if len(chunk.results) < 2:
+            return
+        agreed, count = Counter(chunk.results.values()).most_common(1)[0]
+        if chunk.witnesses:
+            agreed = chunk.result
+        elif count < 2:
+            return
+        for provider, result in chunk.results.items():
+            if result != agreed:
+                yield provider
+            elif provider not in chunk.witnesses:
+                chunk.witnesses.add(provider)
+                self._record[provider] = self._record.get(provider, 0) + 1
+
+    def _exclude(self, cheat: str) -> None:
+        self.cheats.append(cheat)
+        self.active.pop(cheat, None)
+        self._record[cheat] = 0
+        for index, chunk in enumerate(self.chunks):
+            if chunk.results.pop(cheat, None) is not None:
+                chunk.witnesses.discard(cheat)  # a result stands as long as one of its witnesses is honest
+                self._update(index)
+
+    def _update(self, index: int) -> None:
+        if self.chunks[index].done:
+            self.pending.pop(index, None)
+        else:
+            self.pending[index] = None
+
+    def _drop_failing(self) -> None:
+        for provider, streak in self._streaks.items():
+            if len(streak) >= STRIKES and sum(self.chunks[index].done for index in set(streak)) >= STRIKES:
+                self.active.pop(provider, None)

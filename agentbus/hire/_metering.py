@@ -1,0 +1,240 @@
+"""Charges the requests of a priced behavior, and adds the behaviors through which buyers find and pay a seller."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Self, TypeVar
+
+from google.protobuf.message import Message
+
+from ..agents._agent import Agent
+from ..agents._behavior_specs import AT_ONCE, LifecycleSpec, RpcSpec
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_stop, rpc
+from ..agents._registration import METER, add
+from ..errors import Refused
+from ..messaging._serialization import full_name
+from ._codec import FindListings, HireListings, OpenTab, TabOpened, TabUpdate, read_tag, write_price
+from ._model import Payee, Tariff
+from ._payments import EscrowPayments
+from ._seller import Seller, SellerTab
+
+T = TypeVar("T")
+
+SWEEP_S = 5.0
+ONE_INSTANCE = "__priced_instance__"
+"""Marks a class that was made to put a price on one agent."""
+
+
+@dataclass(frozen=True, slots=True)
+class PriceMeter:
+    """The `Meter` of a priced behavior.
+
+    Attributes:
+        tariff_of: Returns the prices of an agent.
+    """
+
+    tariff_of: Callable[[Any], Tariff]
+
+    @property
+    def behaviors(self) -> Mapping[str, Any]:
+        return _BEHAVIORS
+
+    def mark(self, method: T) -> T:
+        """Mark a method, so that the `@rpc` above it uses this meter."""
+        setattr(method, METER, self)
+        return method
+
+    def wrap(self, agent: Any, spec: RpcSpec, method: Callable[..., Any]) -> Callable[..., Any]:
+        tariff = self.tariff_of(agent)
+
+        async def charged(request: Message, ctx: Context) -> Any:
+            inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+            tag = None if inbound is None else read_tag(inbound.frame.cause(ctx._index).tab)  # pyright: ignore[reportPrivateUsage]
+            if tag is None:
+                raise refusal(ctx, spec.name, tariff)
+            seller = _seller(agent)
+            call = _ChargedCall(seller, await seller.admit(ctx.sender, *tag, tariff), tag[1], spec.reply)
+            try:
+                outcome = method(request, ctx)
+                if inspect.isawaitable(outcome):
+                    outcome = await outcome
+                if spec.parts and hasattr(outcome, "__aiter__"):
+                    return call.streaming(outcome)
+                await call.charge(outcome)
+            except BaseException:
+                call.end()
+                raise
+            call.end()
+            return outcome
+
+        return charged
+
+
+def refusal(ctx: Context, behavior: str, tariff: Tariff) -> Refused:
+    """Return the error for a request without a tab."""
+    return Refused(
+        f"{ctx.me}.{behavior} has a price in ticks: {tariff}. Call it on a tab of agentbus.hire.hire, or with "
+        "`agentbus call --pay LIMIT`"
+    )
+
+
+class _ChargedCall:
+    """Charges the reply of one call. For a streaming reply it stands in for the handler's generator.
+
+    It is not a generator itself, because the runtime must be able to throw a cancellation into the handler.
+    """
+
+    __slots__ = ("_due", "_held", "_kind", "_number", "_parts", "_seller", "_tab")
+
+    def __init__(self, seller: Seller, tab: SellerTab, number: int, kind: type[Message]) -> None:
+        self._seller = seller
+        self._tab = tab
+        self._number = number
+        self._kind = kind
+        self._due = tab.tariff.call
+        self._parts: Any = None
+        self._held = deque[Any]()  # parts that wait for credit
+        tab.running += 1
+
+    def streaming(self, parts: Any) -> Self:
+        self._parts = aiter(parts)
+        return self
+
+    def end(self) -> None:
+        self._tab.running -= 1
+
+    async def charge(self, part: object) -> None:
+        while cost := self._try_charge(part):
+            await self._seller.wait_for_credit(self._tab, cost)
+
+    def _try_charge(self, part: object) -> int:
+        """Add a part to the debt and return 0, or return its cost if the buyer lacks the credit."""
+        if not isinstance(part, self._kind):
+            return 0  # the runtime reports the wrong type
+        tab = self._tab
+        tariff, debtor, now = tab.tariff, tab.debtor, self._seller.now()
+        if self._number not in tab.charges or tab.closed or now >= (tab.expires_s or 0.0):
+            raise Refused("the buyer has left this call, or its tab has expired. Send the request again")
+        cost = self._due + tariff.part + (tariff.byte and tariff.byte * part.ByteSize())
+        if cost and debtor.debt + cost > tariff.credit:
+            return cost
+        self._due = 0
+        tab.charges[self._number] += cost
+        tab.debt += cost
+        debtor.debt += cost
+        tab.active_s = now
+        return 0
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        if not self._held:
+            part = await self._parts.__anext__()
+            if not self._try_charge(part):
+                return part
+            self._held.append(part)
+        await self.charge(self._held[0])
+        return self._held.popleft()
+
+    @property
+    def ag_frame(self) -> object:
+        return getattr(self._parts, "ag_frame", None)
+
+    async def athrow(self, cancelled: BaseException) -> Any:
+        try:
+            self._held.append(await self._parts.athrow(cancelled))
+        except StopAsyncIteration:
+            if not self._held:
+                raise
+        if (task := asyncio.current_task()) is not None and task.cancelling():
+            raise cancelled  # the handler has swallowed a cancellation from outside
+        return await self.__anext__()
+
+    async def aclose(self) -> None:
+        self.end()
+        if hasattr(self._parts, "aclose"):
+            await self._parts.aclose()
+
+
+# -- the behaviors of every seller -------------------------------------------------------------------------------------
+
+
+def _seller(agent: Agent) -> Seller:
+    return vars(agent)["__seller__"]
+
+
+def _priced(agent: Agent) -> Iterator[tuple[RpcSpec, Tariff]]:
+    for spec in type(agent).behaviors.rpc:
+        if isinstance(spec.meter, PriceMeter):
+            yield spec, spec.meter.tariff_of(agent)
+
+
+async def _start_selling(agent: Agent, ctx: Context) -> None:
+    payments = getattr(agent, "payments", None) or EscrowPayments()
+    if ONE_INSTANCE in vars(type(agent)):
+        setattr(type(agent), "payments", payments)  # noqa: B010 - a restart clears the instance's attributes
+    vars(agent)["__seller__"] = Seller(ctx, payments, await payments.payee(ctx))
+
+
+add(_start_selling, LifecycleSpec(name=_start_selling.__name__, when="start", last=True))
+
+
+@on_stop
+async def _stop_selling(agent: Agent, ctx: Context) -> None:
+    if "__seller__" in vars(agent):
+        await _seller(agent).stop()
+
+
+@every(SWEEP_S)
+async def _sweep_tabs(agent: Agent, ctx: Context) -> None:
+    await _seller(agent).sweep()
+
+
+@rpc(FindListings, HireListings, concurrency=AT_ONCE)
+async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> HireListings:
+    payee = _seller(agent).payee
+    reply = HireListings(node=ctx.node, ledger=payee.ledger, account=payee.account)
+    for spec, tariff in _priced(agent):
+        if asked.request in ("", full_name(spec.type)):
+            doc = inspect.getattr_static(type(agent), spec.name).__doc__ or agent.description
+            reply.behaviors.add(
+                name=spec.name,
+                description=doc.strip().partition("\n")[0],
+                request=full_name(spec.type),
+                reply=full_name(spec.reply),
+                parts=spec.parts,
+                price=write_price(tariff),
+            )
+    return reply
+
+
+@rpc(OpenTab, TabOpened, concurrency=AT_ONCE)
+async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
+    seller = _seller(agent)
+    tariff = next((tariff for spec, tariff in _priced(agent) if spec.name == asked.behavior), None)
+    again = "Get a new listing with `listings`, and hire that"
+    if not ctx.sender:
+        raise Refused("only agents and nodes can open a tab. Use agentbus.hire.hire")
+    if tariff is None:
+        raise Refused(f"{ctx.me!r} has no priced behavior {asked.behavior!r}. {again}")
+    if asked.price != write_price(tariff):
+        raise Refused(f"{ctx.me}.{asked.behavior} has a new price: {tariff}. {again}")
+    if Payee(asked.ledger, asked.account) != seller.payee:
+        raise Refused(f"{ctx.me!r} is paid to {seller.payee.account!r} on ledger {seller.payee.ledger!r}. {again}")
+    return seller.open(ctx.sender, asked, tariff)
+
+
+@on(TabUpdate, topic="{agent}", concurrency=1024)
+async def _update_tab(agent: Agent, update: TabUpdate, ctx: Context) -> None:
+    await _seller(agent).receive(ctx.sender, update)
+
+
+_BEHAVIORS: Mapping[str, Any] = {
+    each.__name__: each for each in (_start_selling, _stop_selling, _sweep_tabs, _find_listings, _open_tab, _update_tab)
+}

@@ -1,0 +1,158 @@
+"""The `Payments` protocol, and its implementation on the escrow ledger."""
+
+from __future__ import annotations
+
+import hmac
+from dataclasses import dataclass
+from math import inf
+from typing import Protocol
+
+from .._subjects import check_name
+from ..agents._context import Context
+from ..agents._requests import Speaker
+from ..errors import ConfigurationError, EscrowRefused
+from ..market._model import Reason
+from ..market.escrow import EscrowClient, Transfer
+from ._model import Payee, Payment, TabTerms
+
+
+class Payments(Protocol):
+    """A way to pay for tabs. The buyer calls `open` and `pay`, and the seller calls the other methods.
+
+    Payments are running totals, so the latest one replaces all earlier ones. The calls for one tab never overlap.
+    """
+
+    async def payee(self, ctx: Context) -> Payee:
+        """Return where this seller's payments go. It is called at the start, and an error prevents the start."""
+        ...
+
+    async def open(self, speaker: Speaker, tab: TabTerms) -> str:
+        """Check `tab.payee` and the buyer's funds, and lock funds if necessary. An error prevents the hire.
+
+        Returns:
+            A short name for the source of the money. Both sides then see it as `tab.payer`.
+        """
+        ...
+
+    async def accept(self, ctx: Context, tab: TabTerms) -> float:
+        """Check `tab.payer` before any work is done. An error goes to the buyer.
+
+        Returns:
+            The seconds for which the seller may work on this tab, or infinity. `close` follows within 40 s of that
+            time.
+        """
+        ...
+
+    async def pay(self, speaker: Speaker, tab: TabTerms, previous: Payment, total: int) -> Payment:
+        """Raise the sum of the tab's payments to `total`, and return the new payment.
+
+        After a `retryable` error, the call is repeated with the same arguments, and must not pay twice. Any other error
+        means that nothing was paid.
+        """
+        ...
+
+    async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
+        """Return the latest valid payment, which is `counted` if there is no newer one.
+
+        Args:
+            counted: The previous result of this method.
+            reported: The buyer's latest claim, which may be false or out of date.
+        """
+        ...
+
+    async def close(self, ctx: Context, tab: TabTerms, counted: Payment) -> None:
+        """Collect the total and release the rest, because the buyer has left, the tab has expired, or the seller stops.
+
+        It is called once for each accepted tab, unless the seller is killed.
+        """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class EscrowPayments:
+    """Pays by numbered transfers on an escrow ledger. See `agentbus.market.EscrowLedger`.
+
+    Args:
+        account: The buyer's or the seller's own account. The default is the name of the agent or node.
+        ledger: The name of the ledger.
+    """
+
+    account: str | None = None
+    ledger: str = "escrow"
+
+    def __post_init__(self) -> None:
+        check_name(self.ledger, "ledger")
+        if self.account is not None:
+            check_name(self.account, "account")
+
+    async def payee(self, ctx: Context) -> Payee:
+        """See `Payments.payee`. The account must exist, and belong to the agent or its node."""
+        name = self.account or ctx.me
+        await self._check_payee(ctx, name, ctx.me, ctx.node)
+        return Payee(self.ledger, name)
+
+    async def open(self, speaker: Speaker, tab: TabTerms) -> str:
+        """See `Payments.open`. The buyer's account must belong to the buyer, and must not be empty."""
+        if tab.payee.ledger != self.ledger:
+            raise ConfigurationError(
+                f"{tab.seller!r} is paid on ledger {tab.payee.ledger!r}, not on {self.ledger!r}. Pay on that ledger"
+            )
+        await self._check_payee(speaker, tab.payee.account, tab.seller, tab.node)
+        name = self.account or tab.buyer
+        account = await EscrowClient(speaker, self.ledger).account(name)
+        if account is None:
+            text = f"the buyer has no account {name!r} on ledger {self.ledger!r}. Open it with EscrowClient, and pay in"
+            raise EscrowRefused(text, reason=Reason.NO_SUCH_ACCOUNT)
+        if account.owner != tab.buyer:
+            text = f"account {name!r} belongs to {account.owner!r}, not to the buyer {tab.buyer!r}. Use another account"
+            raise EscrowRefused(text, reason=Reason.NOT_YOURS)
+        if name == tab.payee.account:
+            raise EscrowRefused(f"account {name!r} would pay itself. Use another account", reason=Reason.TO_ONESELF)
+        if account.balance <= 0 and not account.issuer:
+            raise EscrowRefused(f"account {name!r} is empty. Pay in first", reason=Reason.OVERDRAFT)
+        return name
+
+    async def accept(self, ctx: Context, tab: TabTerms) -> float:
+        """See `Payments.accept`. Nothing is locked, so there is nothing to check."""
+        return inf
+
+    async def pay(self, speaker: Speaker, tab: TabTerms, previous: Payment, total: int) -> Payment:
+        """See `Payments.pay`."""
+        number, escrow = previous.number + 1, EscrowClient(speaker, self.ledger)
+        await escrow.transfer(_transaction(tab, number), tab.payer, tab.payee.account, total - previous.total)
+        return Payment(number, total)
+
+    async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
+        """See `Payments.verify`. It reads the ledger's receipts, and so also finds payments that were not reported."""
+        escrow = EscrowClient(ctx, self.ledger)
+        while (receipt := await escrow.receipt(_transaction(tab, counted.number + 1))) is not None:
+            sent, amount = receipt.command, 0
+            if isinstance(sent, Transfer) and (receipt.by, sent.payer) == (tab.buyer, tab.payer):
+                amount = sent.amount if sent.payee == tab.payee.account else 0
+            counted = Payment(counted.number + 1, counted.total + amount)
+            if counted.number == reported.number:
+                break
+        return counted
+
+    async def close(self, ctx: Context, tab: TabTerms, counted: Payment) -> None:
+        """See `Payments.close`. The money is already in the seller's account."""
+
+    async def _check_payee(self, speaker: Speaker, name: str, seller: str, node: str) -> None:
+        account = await EscrowClient(speaker, self.ledger).account(name)
+        if account is None:
+            raise EscrowRefused(
+                f"seller {seller!r} has no account {name!r} on ledger {self.ledger!r}. Open it in the seller's "
+                f"@on_start, with `await EscrowClient(ctx).open('{name}-opens', {name!r})`",
+                reason=Reason.NO_SUCH_ACCOUNT,
+            )
+        if account.owner not in (seller, node):
+            raise EscrowRefused(
+                f"account {name!r} belongs to {account.owner!r}, not to the seller {seller!r} or its node {node!r}. "
+                "Give the seller an account of its own, with `payments = EscrowPayments(account=...)`",
+                reason=Reason.NOT_YOURS,
+            )
+
+
+def _transaction(tab: TabTerms, number: int) -> str:
+    """Return the id of a transfer. All agents can read the ledger, so one id must not reveal the next."""
+    return f"tab-{hmac.digest(tab.secret, f'{tab.id}.{number}'.encode(), 'sha256')[:16].hex()}"

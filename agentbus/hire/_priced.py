@@ -1,0 +1,100 @@
+"""The `priced` decorator, for a method or for a whole language-model agent."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+from typing import Any, TypeVar, cast
+
+from .._validation import shown
+from ..agents._agent import Agent, is_hosted
+from ..agents._behavior_specs import AT_ONCE
+from ..agents._context import Context
+from ..agents._decorator_validation import written
+from ..agents._decorators import rpc
+from ..agents._registration import Rpc
+from ..errors import DefinitionError
+from ._codec import Ask, AskModel, AskModelOnce, ModelPiece, Part
+from ._metering import ONE_INSTANCE, PriceMeter, refusal
+from ._model import Tariff, check_amount
+
+T = TypeVar("T")
+
+
+@written("@priced(call=5, part=0, byte=2, credit=20_000)")
+def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000) -> Callable[[T], T]:
+    """Put a price on an `@rpc` method, or on the answers of a `Hosted` agent or a `Model`: ``priced(...)(agent)``.
+
+    Buyers call the behavior on a tab (see `hire`), and other requests get `Refused`. The agent's attribute `payments`
+    says how it is paid. By default, that is the escrow account of the agent's name, which must exist when its
+    `@on_start` methods have run.
+
+    Args:
+        call: Ticks for a call, due with the first part of its reply.
+        part: Ticks for each part (chunk) of the reply. A reply that is not streamed is one part.
+        byte: Ticks for each serialized byte of the reply.
+        credit: The most that a buyer may owe. It should cover a hundred calls or more, so that the work does not wait
+            for payments.
+
+    Raises:
+        DefinitionError: An amount is invalid, or the behavior is durable or is not an `@rpc`.
+    """
+    tariff = Tariff(
+        check_amount("@priced: call", call, 0, DefinitionError),
+        check_amount("@priced: part", part, 0, DefinitionError),
+        check_amount("@priced: byte", byte, 0, DefinitionError),
+        check_amount("@priced: credit", credit, 1, DefinitionError),
+    )
+    meter = PriceMeter(lambda _: tariff)
+
+    def mark(target: Any) -> Any:
+        if isinstance(target, Agent):
+            return _price_agent(target, meter, tariff)
+        if isinstance(target, Rpc):
+            return cast("Rpc[Any, Any]", target).with_meter(meter)
+        if not inspect.isfunction(target):
+            raise DefinitionError(
+                f"@priced cannot be applied to {shown(target)}. Write it below @rpc, or pass it a Hosted or a Model"
+            )
+        return meter.mark(target)
+
+    return mark
+
+
+def _price_agent(agent: Agent, meter: PriceMeter, tariff: Tariff) -> Agent:
+    """Give the agent a class of its own in which its answers are priced, because behaviors belong to classes."""
+    kind = type(agent)
+    if is_hosted(agent):
+        raise DefinitionError(f"this {kind.__name__} is already running. Apply `priced` before you host it")
+    specs = {spec.type: spec for spec in kind.behaviors.rpc}
+    answers = [specs[request].name for request in (Ask, AskModel) if request in specs]
+    if not answers:
+        raise DefinitionError(
+            f"{kind.__name__} is not a Hosted agent or a Model. Write @priced(...) below the @rpc of each method"
+        )
+    members: dict[str, Any] = {name: inspect.getattr_static(kind, name).with_meter(meter) for name in answers}
+    if AskModelOnce in specs:
+
+        async def refuse(_: Agent, asked: AskModelOnce, ctx: Context) -> ModelPiece:
+            raise refusal(ctx, "chat", tariff)
+
+        # A durable question would be a free way to the same model.
+        name = refuse.__name__ = specs[AskModelOnce].name
+        members |= {name: rpc(AskModelOnce, ModelPiece)(refuse), f"_turns_of_{name}": None}
+        if Ask not in specs:
+            members["chat"] = rpc(Ask, Part, concurrency=AT_ONCE)(chat).with_meter(meter)
+    members |= {"description": kind.description, "__module__": kind.__module__, ONE_INSTANCE: True}
+    agent.__class__ = type(kind.__name__, (kind,), members)  # pyright: ignore[reportAttributeAccessIssue]
+    return agent
+
+
+async def chat(model: Any, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
+    """Answer a question with a language model."""
+    name = ask.session and f"{ctx.sender}/{ask.session}"  # one buyer cannot continue another buyer's conversation
+    async with (
+        ctx.session(name) as session,
+        aclosing(model.talk(session, ask.text, attachments=ask.attachments)) as parts,
+    ):
+        async for part in parts:
+            yield part

@@ -1,0 +1,99 @@
+"""`Provider`, the agent that sells CPU time."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import ClassVar
+
+from .._validation import number
+from ..agents._agent import Agent
+from ..agents._behavior_specs import AT_ONCE
+from ..agents._context import Context
+from ..agents._decorators import rpc
+from ..errors import ConfigurationError, DeadlineExceeded, Refused
+from ._codec import ChunkResult, RunChunk
+from ._metering import PriceMeter
+from ._model import MAX_AMOUNT, Tariff, check_amount
+from ._payments import Payments
+from ._sandbox import FUEL, Outcome, require_wasmtime, run_wasm
+
+MAX_PROGRAM = 64 << 20
+CACHED_PROGRAMS = 4
+CREDIT_CHUNKS = 100
+
+
+class Provider(Agent):
+    """Runs WebAssembly for buyers that call `compute`, one chunk at a time in a separate process.
+
+    The agent is named after its node, and is paid to the escrow account of that name.
+
+    Args:
+        price: Ticks for a chunk. A chunk that ends in a trap has the same price.
+        max_fuel: The most fuel that a job may ask for.
+        max_memory: The most bytes of memory that a job may ask for.
+        max_run_s: The longest run of one chunk, including compilation. A run that is ended is not paid.
+        credit: The most that a buyer may owe. The default is the price of 100 chunks.
+        payments: How the provider is paid. The default is `EscrowPayments`.
+
+    Raises:
+        ConfigurationError: An argument is invalid, or the extra ``wasm`` is not installed.
+    """
+
+    description: ClassVar[str] = "Runs WebAssembly for a price."
+    named_after_node: ClassVar[bool] = True
+
+    def __init__(
+        self,
+        price: int,
+        *,
+        max_fuel: int = FUEL,
+        max_memory: int = 256 << 20,
+        max_run_s: float = 300.0,
+        credit: int | None = None,
+        payments: Payments | None = None,
+    ) -> None:
+        require_wasmtime()
+        price = check_amount("price", price, 1)
+        credit = min(CREDIT_CHUNKS * price, MAX_AMOUNT) if credit is None else check_amount("credit", credit, price)
+        self._tariff = Tariff(price, 0, 0, credit)
+        self.max_fuel = check_amount("max_fuel", max_fuel, 1)
+        self.max_memory = check_amount("max_memory", max_memory, 1)
+        self.max_run_s = number("max_run_s", max_run_s)
+        if not self.max_run_s > 0:
+            raise ConfigurationError(f"max_run_s={max_run_s!r} is invalid. Use seconds above 0")
+        if payments is not None:
+            self.payments = payments
+        self._programs: dict[str, bytes] = {}
+        self._turn = asyncio.Lock()
+
+    async def execute(self, program: bytes, chunk: bytes, fuel: int, memory: int, ctx: Context) -> Outcome:
+        """Run one chunk. Override this method to run it elsewhere, or to simulate a faulty provider in a test."""
+        return await ctx.work(run_wasm, program, chunk, fuel, memory, process=True)
+
+    @rpc(RunChunk, ChunkResult, concurrency=AT_ONCE)
+    @PriceMeter(lambda provider: provider._tariff).mark
+    async def run_chunk(self, asked: RunChunk, ctx: Context) -> ChunkResult:
+        """Run a WASI command module on one chunk of input."""
+        for name, wanted, most in (("fuel", asked.fuel, self.max_fuel), ("memory", asked.memory, self.max_memory)):
+            if not 0 < wanted <= most:
+                raise Refused(f"{name}={wanted} is outside this provider's limits. Use 1 to max_{name}={most}")
+        program = await self._program(asked.program, ctx)
+        async with self._turn:
+            try:
+                async with asyncio.timeout(self.max_run_s):
+                    outcome = await self.execute(program, asked.input, asked.fuel, asked.memory, ctx)
+            except TimeoutError:
+                text = f"the chunk ran for longer than this provider's max_run_s={self.max_run_s:g}. Use smaller chunks"
+                raise DeadlineExceeded(text) from None
+        return ChunkResult(output=outcome.output, trap=outcome.trap)
+
+    async def _program(self, address: str, ctx: Context) -> bytes:
+        program = self._programs.get(address)
+        if program is None:
+            async with ctx.content.open(address) as file:
+                if (size := await file.size()) > MAX_PROGRAM:
+                    raise Refused(f"the program has {size} bytes. A provider runs at most {MAX_PROGRAM}")
+                program = self._programs[address] = await file.read()
+            if len(self._programs) > CACHED_PROGRAMS:
+                del self._programs[next(iter(self._programs))]
+        return program

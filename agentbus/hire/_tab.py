@@ -1,0 +1,412 @@
+"""`hire` and the `Tab` on which a buyer calls a priced behavior.
+
+A `Tab` has one `BuyerTab` for each process of the seller that it has met, and one limit for all of them. Each part is
+counted against the limit before the caller gets it, and only counted parts are paid.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from typing import Any, Generic, Self, TypeVar, overload
+
+from google.protobuf.message import DecodeError, Message
+
+from .._validation import shown
+from ..agents._behavior_specs import Endpoint
+from ..agents._call_validation import pair_of
+from ..agents._cross_thread_calls import in_loop
+from ..agents._requests import Speaker
+from ..agents._streamed_replies import Answer
+from ..errors import (
+    AgentBusError,
+    BudgetExceeded,
+    Closed,
+    ConfigurationError,
+    DeadlineExceeded,
+    Refused,
+    SchemaMismatch,
+    UnknownTab,
+)
+from ..messaging._inbound_message import Inbound
+from ..messaging._serialization import LARGE_TYPE, full_name
+from ..transports._interface import Subscription
+from ._buyer import BuyerTab, TabSpeaker
+from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
+from ._model import Listing, Payee, TabTerms, check_amount
+from ._payments import EscrowPayments, Payments
+
+# pyright: reportPrivateUsage=false
+
+Q = TypeVar("Q", bound=Message)
+R = TypeVar("R", bound=Message)
+
+CLOSE_S = 60.0
+"""Seconds for which the last payment is repeated."""
+ATTEMPTS = 200
+"""How often a call is sent before it must have reached a process that has its tab."""
+REPORT_EVERY = 1024
+"""The number of calls after which an update is sent even if nothing is due, so that the seller can forget them."""
+
+
+@asynccontextmanager
+async def hire(
+    speaker: Speaker, listing: Listing, *, limit: int, payments: Payments | None = None
+) -> AsyncGenerator[Tab]:
+    """Open a tab with a seller: ``async with hire(node, listing, limit=50_000) as tab``.
+
+    The buyer pays when it owes half of the listing's credit, when the seller asks, and at the end of the block.
+
+    Args:
+        speaker: The buyer, which is a `Node` or a `Context`.
+        listing: One of the results of `listings`.
+        limit: The most ticks to pay.
+        payments: How to pay. The default is `EscrowPayments`, from the account of the buyer's name.
+
+    Raises:
+        ConfigurationError: An argument is invalid, or the seller uses another ledger.
+        Refused: The seller's price is not the price of the listing.
+        EscrowRefused: An account is missing or has the wrong owner, or the buyer's account cannot cover a payment.
+        NoResponders: The seller is not running.
+        DeadlineExceeded: The ledger did not answer. At the end of the block, the buyer tries for a minute.
+    """
+    tab = Tab(speaker, listing, limit, payments)
+    try:
+        await tab._open()
+        yield tab
+    except BaseException as error:
+        try:
+            await tab._close()
+        except AgentBusError as unpaid:
+            if unpaid is not error:
+                error.add_note(f"the tab could not be paid: {unpaid}")
+        raise
+    await tab._close()
+
+
+class Tab:
+    """A buyer's running bill with one seller, which `hire` creates. Any number of calls may run on it at once.
+
+    Attributes:
+        listing: The behavior and its prices.
+        limit: The most ticks to pay.
+    """
+
+    def __init__(self, speaker: Speaker, listing: Listing, limit: int, payments: Payments | None) -> None:
+        if not isinstance(listing, Listing):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(f"hire: {shown(listing)} is not a Listing. Pass one of the results of `listings`")
+        self.listing = listing
+        self.limit = check_amount("limit", limit, 1)
+        self._speaker = speaker
+        self._payer = TabSpeaker(speaker)
+        self._payments = payments or EscrowPayments()
+        self._spent = 0
+        self._tabs: dict[str, BuyerTab] = {}
+        self._current: BuyerTab | None = None
+        self._opening = asyncio.Lock()
+        self._subscription: Subscription | None = None
+        self._closed = False
+
+    @property
+    def paid(self) -> int:
+        """The ticks that were paid so far. After the block of `hire`, this is the whole bill."""
+        return sum(tab.payment.total for tab in self._tabs.values())
+
+    @overload
+    def stream(
+        self,
+        what: Message,
+        reply: type[R],
+        *,
+        idle_s: float | None = None,
+        timeout_s: float | None = None,
+        budget: str = "",
+    ) -> TabAnswer[R]: ...
+    @overload
+    def stream(
+        self,
+        what: Endpoint[Q, R],
+        reply: Q,
+        *,
+        idle_s: float | None = None,
+        timeout_s: float | None = None,
+        budget: str = "",
+    ) -> TabAnswer[R]: ...
+    def stream(
+        self,
+        what: Any,
+        reply: Any = None,
+        *,
+        idle_s: float | None = None,
+        timeout_s: float | None = None,
+        budget: str = "",
+    ) -> TabAnswer[Any]:
+        """Request a streaming reply, with the arguments of `Node.stream`. A caller that leaves early pays for the parts
+        that it has read.
+
+        Raises:
+            BudgetExceeded: The next part would exceed the limit. That part is neither returned nor paid.
+            Refused: The seller has a new price, the buyer's debt is overdue, or one part costs more than `credit`.
+            EscrowRefused: The ledger refused a payment.
+            AgentBusError: The other errors of `Node.stream`.
+        """
+        message, kind = pair_of(what, reply, "stream")
+        listing = self.listing
+        if (full_name(message), full_name(kind)) != (listing.request, listing.reply):
+            raise SchemaMismatch(
+                f"this tab is for {listing.agent}.{listing.behavior}, which answers {listing.request} with "
+                f"{listing.reply}, not {full_name(message)} with {full_name(kind)}. Use these types, or another listing"
+            )
+        return TabAnswer(self, message, kind, {"idle_s": idle_s, "timeout_s": timeout_s, "budget": budget})
+
+    @overload
+    async def request(
+        self, what: Message, reply: type[R], *, timeout_s: float | None = None, budget: str = ""
+    ) -> R: ...
+    @overload
+    async def request(
+        self, what: Endpoint[Q, R], reply: Q, *, timeout_s: float | None = None, budget: str = ""
+    ) -> R: ...
+    async def request(self, what: Any, reply: Any = None, *, timeout_s: float | None = None, budget: str = "") -> Any:
+        """Call a behavior that has one reply. Without `timeout_s`, the call waits as long as the seller is alive.
+
+        Raises:
+            SchemaMismatch: The behavior streams its reply.
+            AgentBusError: The errors of `stream`.
+        """
+        if self.listing.parts:
+            raise SchemaMismatch(f"{self.listing.agent}.{self.listing.behavior} streams its reply. Use `tab.stream`")
+        async with self.stream(what, reply, timeout_s=timeout_s, budget=budget) as answer:
+            async for part in answer:
+                return part
+        raise SchemaMismatch(f"{self.listing.agent}.{self.listing.behavior} sent no reply")
+
+    # -- opening and closing ---------------------------------------------------------------------------------------
+
+    async def _open(self) -> None:
+        port, loop = self._speaker._port(), asyncio.get_running_loop()
+        name = full_name(PaymentDue)
+
+        def receive(inbound: Inbound) -> None:
+            if inbound.frame.source == self.listing.agent:
+                with suppress(DecodeError, RuntimeError):  # the buyer's loop may be closed
+                    loop.call_soon_threadsafe(self._demanded, PaymentDue.FromString(inbound.frame.payloads[-1]).urgent)
+
+        async def subscribe() -> Subscription:
+            subject = port.bus.subjects.event(name, f"{self.listing.agent}.{port.source}")
+            return port.bus.listen(subject, receive, name)
+
+        self._subscription = await in_loop(port, subscribe)
+        await self._usable()
+
+    async def _usable(self) -> BuyerTab:
+        """Return the tab for the next call, and open one if necessary."""
+        async with self._opening:
+            if self._current is None:
+                self._current = await self._open_tab()
+            return self._current
+
+    async def _open_tab(self) -> BuyerTab:
+        listing, left = self.listing, self.limit - self._spent
+        asked = OpenTab(
+            behavior=listing.behavior,
+            price=write_price(listing),
+            ledger=listing.ledger,
+            account=listing.account,
+            limit=left,
+            known=list(self._tabs)[-ATTEMPTS:],
+        )
+        opened = await self._speaker.request(asked, TabOpened, to=listing.agent)
+        if (tab := self._tabs.get(opened.id)) is not None:
+            tab.replicated = True
+            return tab
+        terms = TabTerms(
+            id=opened.id,
+            secret=opened.secret,
+            buyer=self._speaker._port().source,
+            seller=listing.agent,
+            node=listing.node,
+            payee=Payee(listing.ledger, listing.account),
+            limit=left,
+        )
+        terms = replace(terms, payer=await self._payments.open(self._payer, terms))
+        tab = self._tabs[terms.id] = BuyerTab(self._payer, self._payments, terms, listing.credit)
+        return tab
+
+    def _unknown(self, tab: BuyerTab) -> None:
+        """Handle the refusal of a tab. The tab is kept, because its process may still be running."""
+        if not tab.replicated:
+            tab.pay()
+        if self._current is tab:
+            self._current = None
+
+    def _demanded(self, urgent: bool) -> None:
+        if self._closed:
+            return
+        for tab in self._tabs.values():
+            for call in tab.reading.values() if urgent else ():
+                call._count_unread()
+            tab.pay()
+
+    def _stop_paying(self) -> None:
+        """Leave the rest of the bill unpaid."""
+        for tab in self._tabs.values():
+            tab.stop_paying()
+
+    async def _close(self) -> None:
+        self._closed = True
+        tabs = list(self._tabs.values())
+        for tab in tabs:
+            tab.reading.clear()
+            tab.arrived = tab.total
+        try:
+            async with asyncio.timeout(CLOSE_S):
+                outcomes = await asyncio.gather(*(tab.settle() for tab in tabs), return_exceptions=True)
+        except TimeoutError:
+            why = next((tab.failure for tab in tabs if tab.failure), "no answer")
+            raise DeadlineExceeded(
+                f"a payment to {self.listing.agent!r} was not confirmed within {CLOSE_S:g} s ({why}). It may have been "
+                "made, although `paid` does not include it. Check the account's balance"
+            ) from None
+        finally:
+            if tasks := [tab.task for tab in tabs if tab.task is not None and tab.task.cancel()]:
+                await asyncio.wait(tasks)
+            for tab in tabs:
+                await tab.report(closed=True)
+            with suppress(AgentBusError):
+                await in_loop(self._speaker._port(), self._unsubscribe)
+        for outcome in outcomes:
+            if outcome is not None:
+                raise outcome
+
+    async def _unsubscribe(self) -> None:
+        if self._subscription is not None:
+            self._subscription.drain()
+
+    def _exceeded(self, cost: int) -> BudgetExceeded:
+        return BudgetExceeded(
+            f"the next part from {self.listing.agent!r} costs at least {cost} ticks, but only "
+            f"{self.limit - self._spent} of limit={self.limit} are left. Hire with a higher limit"
+        )
+
+
+class TabAnswer(Generic[R]):
+    """The streaming reply of a hired behavior. Read it with ``async for part in answer``, inside ``async with``."""
+
+    __slots__ = ("_ahead", "_answer", "_cost", "_due", "_kind", "_message", "_number", "_on", "_options", "_tab")
+
+    def __init__(self, tab: Tab, message: Message, kind: type[R], options: dict[str, Any]) -> None:
+        self._tab = tab
+        self._message = message
+        self._kind = kind
+        self._options = options
+        self._answer: Answer[R] | None = None
+        self._on: BuyerTab | None = None  # None before the call and after its end
+        self._number = self._cost = 0
+        self._due = tab.listing.call
+        self._ahead = 0  # parts that are counted but not read
+
+    @property
+    def id(self) -> str:
+        """The request's id, for ``agentbus why``."""
+        return "" if self._answer is None else self._answer.id
+
+    async def __aenter__(self) -> Self:
+        if self._answer is not None:
+            raise Closed("this reply was already read. Send a new request")
+        await self._send()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._leave(report=self._tab.listing.parts or not self._cost)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> R:
+        if self._answer is None:
+            raise Closed("a streaming reply can be read only within its block. Write `async with tab.stream(...)`")
+        attempts = 0
+        while True:
+            try:
+                part = await self._answer.__anext__()
+                if self._ahead:
+                    self._ahead -= 1
+                else:
+                    self._count(part.ByteSize() if self._tab.listing.byte else 0)
+                return part
+            except StopAsyncIteration:
+                await self._leave(report=False)
+                raise
+            except UnknownTab:
+                tab, attempts = self._on, attempts + 1
+                await self._leave(report=False)
+                if tab is None or self._cost or attempts == ATTEMPTS:
+                    raise Refused(f"{self._tab.listing.agent!r} does not accept its own tabs. Check its log") from None
+                self._tab._unknown(tab)
+            except AgentBusError:
+                await self._leave(report=True)
+                raise
+            await self._send()
+
+    async def _send(self) -> None:
+        owner, listing = self._tab, self._tab.listing
+        if owner._closed:
+            raise Closed("this tab is closed. Call it within the block of `hire`")
+        if owner._spent + listing.call + listing.part > owner.limit:
+            raise owner._exceeded(listing.call + listing.part)
+        tab = owner._current or await owner._usable()
+        if tab.refused:
+            await tab.settle()  # the account may have been filled meanwhile
+        self._number = tab.calls
+        sender = TabSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
+        self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)
+        self._on, tab.reading[self._number] = tab, self
+        tab.calls += 1
+        try:
+            await self._answer.__aenter__()
+        except BaseException:
+            await self._leave(report=False)
+            raise
+
+    def _count(self, size: int) -> None:
+        """Add a part of `size` bytes to the bill."""
+        owner, listing, tab = self._tab, self._tab.listing, self._on
+        if tab is None or owner._closed:
+            raise Closed("this tab is closed. Read the reply within the block of `hire`")
+        if tab.refused and tab.failure is not None:
+            raise tab.failure
+        cost = self._due + listing.part + listing.byte * size
+        if owner._spent + cost > owner.limit:
+            raise owner._exceeded(cost)
+        self._due = 0
+        self._cost += cost
+        owner._spent += cost
+        tab.add(cost)
+
+    def _count_unread(self) -> None:
+        """Count the parts that have arrived but were not read, so that a paused reader does not block the seller."""
+        reading = None if self._answer is None else self._answer._reading
+        with suppress(AgentBusError):  # the reader gets the error when it reaches that part
+            for _, kind, payload in list(reading.items)[self._ahead :] if reading is not None else ():
+                if kind == LARGE_TYPE or not isinstance(payload, bytes):
+                    return
+                self._count(len(payload))
+                self._ahead += 1
+
+    def _interrupt(self, error: Exception) -> None:
+        if self._answer is not None and self._answer._reading is not None and isinstance(error, AgentBusError):
+            self._answer._port.bus.loop.call_soon_threadsafe(self._answer._reading.put, (None, None, error))
+
+    async def _leave(self, *, report: bool) -> None:
+        """End the call. With `report`, the seller is told at once, because it may have charged for further parts."""
+        tab, self._on = self._on, None
+        if tab is None or self._answer is None:
+            return
+        await self._answer.__aexit__()
+        if tab.reading.pop(self._number, None) is not None:
+            tab.arrived += self._cost
+            if report or self._number % REPORT_EVERY == REPORT_EVERY - 1:
+                await tab.report()

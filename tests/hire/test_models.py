@@ -1,0 +1,69 @@
+"""Language models for hire."""
+
+import pytest
+
+from agentbus import Node, Refused
+from agentbus.conversations import Ask, Hosted, Model, Part, tool
+from agentbus.conversations.sharing._codec import AskModel, AskModelOnce, ModelPiece
+from agentbus.conversations.tools._codec import CallTool, ToolResult
+from agentbus.errors import DefinitionError
+from agentbus.hire import EscrowPayments, hire, listings, priced
+from agentbus.market import EscrowClient, EscrowLedger
+
+from .market import Word, fund, shop
+
+
+def hosted(**options):
+    from pydantic_ai import Agent
+    from pydantic_ai.models.test import TestModel
+
+    return Hosted(Agent(TestModel(custom_output_text="a boat")), name="poet", **options)
+
+
+def model():
+    return Model(lambda messages, tools: "a boat")
+
+
+@pytest.mark.parametrize("make", [model, hosted])
+async def test_a_priced_model_answers_only_on_a_tab(url, make):
+    seller = priced(call=5, byte=2)(make())
+    seller.payments = EscrowPayments(account="takings")
+    async with Node(url, name="bank", agents=[EscrowLedger(issuer="bank")]) as bank, Node(url, name="buyer") as node:
+        await fund(bank, node)
+        await EscrowClient(bank).open("takings-opens", "takings")
+        await bank.add(seller, name="poet")
+        free = [(Ask(text="Hi"), Part)]
+        if make is model:
+            free += [(AskModel(), ModelPiece), (AskModelOnce(id="buyer:1"), ModelPiece)]
+        for request, reply in free:
+            with pytest.raises(Refused, match="hire"):
+                async with node.stream(request, reply, to="poet") as answer:
+                    await anext(answer)
+        (found,) = await listings(node, Ask, to="poet")
+        async with hire(node, found, limit=1000) as tab, tab.stream(Ask(text="Hi"), Part) as answer:
+            parts = [part async for part in answer]
+        assert "".join(part.text for part in parts) == "a boat"
+        assert tab.paid == 5 + 2 * sum(part.ByteSize() for part in parts) == await EscrowClient(node).balance("takings")
+
+
+def test_a_durable_hosted_agent_cannot_have_a_price():
+    with pytest.raises(DefinitionError, match="durable="):
+        priced(call=1)(hosted(durable=True))
+
+
+async def test_the_tools_of_a_seller_stay_free(url):
+    class Generous(type(shop())):
+        @tool
+        async def sample(self) -> str:
+            """Returns a word."""
+            return (await self.echo(Word(text="free"), self.ctx)).text
+
+        async def open_account(self, ctx): ...
+
+    class Context:
+        budget = ""
+
+    seller = Generous()
+    seller.ctx, seller.payments = Context(), EscrowPayments(account="bank")
+    async with Node(url, name="bank", agents={"ledger": EscrowLedger(issuer="bank"), "shop": seller}) as node:
+        assert (await node.request(CallTool(name="sample", arguments="{}"), ToolResult, to="shop")).text == "free"
