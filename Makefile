@@ -15,6 +15,8 @@ LAST_RELEASE := 423dd8fd
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
 INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
+WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
+WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(VENV)/probe.wasm 2>/dev/null
 PROTOS = $(shell cd protos && find . -name '*.proto' | sed 's|^\./||' | sort)
 ARGS ?=
 # The whole suite is shared by a worker for each core. A part of it is quicker without their start.
@@ -27,7 +29,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub gateways prometheus browser check bench proto reference docs site site-search format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub wasi gateways prometheus browser check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -84,7 +86,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub gateways browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients torch llama hub wasi gateways browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
@@ -98,6 +100,11 @@ llama: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## language-model agents with llama
 
 gateways: $(GATEWAY_SUITES)/.ready  ## the gateway with MCP's conformance suite and schemathesis
 	$(BIN)/python -m pytest tests/interop/check_gateways.py $(ARGS)
+
+wasi: $(READY)  ## a C program in the WebAssembly sandbox (needs clang and wasi-libc; root installs them with apt-get)
+	@$(WASI_WORKS) || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -y -qq --no-install-recommends $(WASI_PACKAGES); } || \
+	    { echo "clang cannot build for WASI. On Debian, run: apt-get install $(WASI_PACKAGES)"; exit 1; }
+	$(BIN)/python -m pytest tests/interop/check_alignment.py $(ARGS)
 
 hub: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## the content store with a Hugging Face model, Parquet and kubo
 	$(INTEROP_TEST) $(wildcard tests/interop/check_content*.py) $(ARGS)
