@@ -25,7 +25,7 @@ from .child import Channel
 from .processes import child
 
 FRAMEWORKS = ("pydantic-ai", "openai-agents", "langgraph")
-ROUNDS = 60
+ROUNDS = 35
 PROCESSES = 10
 
 
@@ -76,10 +76,11 @@ async def hosted(node: Node, to: str, text: str = "hi", session: str = "") -> As
             yield part.text
 
 
-async def first_ms(tokens: AsyncIterator[object]) -> float:
-    start = time.perf_counter()
-    times = [time.perf_counter() async for token in tokens if token]
-    return (times[0] - start) * 1000
+async def first_ms(tokens: AsyncIterator[object]) -> tuple[float, float]:
+    """Return the wall time and this process's CPU time until the first token. Other programs distort only the first."""
+    start = time.perf_counter(), time.process_time()
+    times = [(time.perf_counter(), time.process_time()) async for token in tokens if token]
+    return (times[0][0] - start[0]) * 1000, (times[0][1] - start[1]) * 1000
 
 
 async def first_token(bus: str) -> None:
@@ -93,9 +94,10 @@ async def first_token(bus: str) -> None:
                 (await first_ms(alone(framework, plain)), await first_ms(hosted(caller, framework, session=str(n))))
                 for n in range(ROUNDS)
             ]
-            without, within = (median(each) for each in zip(*pairs[5:], strict=True))
-            added = median(b - a for a, b in pairs[5:])
-            print(f"first token, {framework}: {within:.1f} ms, alone {without:.1f} ms, added {added:.1f} (bar: 10)")
+            for clock, name in enumerate(("wall time", "CPU time")):
+                without = median(a[clock] for a, _ in pairs[5:])
+                added = median(b[clock] - a[clock] for a, b in pairs[5:])
+                print(f"first token, {framework}, {name}: {without:.1f} ms alone, {added:.1f} ms added (bar: 10)")
 
 
 async def host(channel: Channel, bus: str, url: str, framework: str, name: str, durable: bool) -> dict[str, Any]:
@@ -139,7 +141,7 @@ async def killed(bus: str) -> None:
 
     async def script(messages: list[Any], tools: object) -> object:
         if messages[-1]["role"] != "tool":
-            return ["Ordering. ", {"name": "order", "arguments": {}}]
+            return ["Ordering. ", {"name": "order", "arguments": "{}"}]
         if not reached.is_set():
             reached.set()
             await asyncio.Event().wait()

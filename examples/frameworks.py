@@ -2,6 +2,7 @@
 
 Set ``OPENAI_BASE_URL`` and ``OPENAI_API_KEY``, and run ``python -m examples.frameworks APPROVER_PUBLIC_KEY``.
 """
+# pyright: reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
 import sys
@@ -9,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import agents
 import pydantic_ai
-from langchain.agents import create_agent  # pyright: ignore[reportUnknownVariableType]
+from langchain.agents import create_agent
 from openai import AsyncOpenAI
 
 from agentbus import Agent, Context, Node, rpc
@@ -44,7 +45,7 @@ async def add_team(node: Node, client: AsyncOpenAI) -> None:
     await node.add(Hosted(first, name="pydantic", tools=["shop"], budget=BUDGET))
     second = agents.Agent(name="openai", model=agents.OpenAIChatCompletionsModel(MODEL, client))
     await node.add(Hosted(second, tools=["shop"], budget=BUDGET))
-    third: object = create_agent(f"openai:{MODEL}", await langchain_tools("shop", node=node))
+    third = create_agent(f"openai:{MODEL}", await langchain_tools("shop", node=node))
     await node.add(Hosted(third, name="langgraph", budget=BUDGET))
 
 

@@ -101,7 +101,7 @@ class Hosted(Agent):
                 f"Hosted: durable=True works with Pydantic AI, but not with {self._adapter.framework}. Leave it out"
             )
         if durable:
-            self.__class__ = _durable(type(self))  # behaviors belong to classes
+            object.__setattr__(self, "__class__", _durable(type(self)))  # behaviors belong to classes
         if longest is not None and (type(longest) is not int or longest < 0):
             raise DefinitionError(f"Hosted: longest={shown(longest)} is invalid. Pass a number of tokens")
         check_budget("Hosted", budget, price)
@@ -131,7 +131,7 @@ class Hosted(Agent):
             history = NativeHistory(opened, self._adapter.framework, self.session_limit)
             costs = TurnCosts(self.budget, self.price, self.longest)
             turn = HostedTurn(opened, history, costs, await self._toolbox(ctx))
-            if self._searches:  # a resumed turn needs the tools that its recorded answers call
+            if turn.durable:  # a resumed turn needs the tools that its recorded answers call
                 offers = await ctx.step("find tools", lambda: [asdict(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
             deps = self._deps(ask, ctx) if self._deps else None

@@ -47,7 +47,8 @@ class CallTracker(BaseCallbackHandler):
     def begin(self, prompts: list[Any], run_id: UUID, details: Mapping[str, Any]) -> Future[None]:
         messages = [each for prompt in prompts for each in ([prompt] if isinstance(prompt, str) else prompt)]
         texts = [(getattr(m, "content", m), getattr(m, "tool_calls", ""), " " * 8) for m in messages]
-        parameters, metadata = details.get("invocation_params") or {}, details.get("metadata") or {}
+        parameters: Mapping[str, Any] = details.get("invocation_params") or {}
+        metadata: Mapping[str, Any] = details.get("metadata") or {}
         request = f"{texts}{parameters.get('tools', '')}{parameters.get('response_format', '')}"
         longest, name = metadata.get("ls_max_tokens"), metadata.get("ls_model_name", "")
         call = self._models[run_id] = self.turn.model_call(request, longest, name)
@@ -55,7 +56,8 @@ class CallTracker(BaseCallbackHandler):
 
     def is_running(self, tool: ToolSpec) -> bool:
         """Return whether the graph calls this method as a tool, so that its result goes straight to the model."""
-        own, _ = self._running.get(getattr(ensure_config().get("callbacks"), "parent_run_id", None), (None, None))  # pyright: ignore[reportArgumentType, reportCallIssue]
+        run_id: Any = getattr(ensure_config().get("callbacks"), "parent_run_id", None)
+        own = self._running[run_id][0] if run_id in self._running else None
         return any(marked(getattr(own, field, None)) is tool for field in ("func", "coroutine"))
 
     def on_chat_model_start(self, serialized: Any, messages: Any, *, run_id: UUID, **kwargs: Any) -> None:

@@ -73,7 +73,7 @@ def _view(message: native.ModelMessage) -> Said:
     if isinstance(message, native.ModelResponse):
         calls = tuple(Call(call.tool_call_id, call.tool_name, "") for call in message.tool_calls)
         return Said("assistant", message.text or "", calls)
-    results = [part for part in message.parts if isinstance(part, native.ToolReturnPart | native.RetryPromptPart)]
+    results = [part for part in message.parts if isinstance(part, native.ToolReturnPart)]
     asked = [part.content for part in message.parts if isinstance(part, native.UserPromptPart)]
     if results or not asked:
         return Said("tool", "".join(str(part.content) for part in results))
@@ -126,7 +126,7 @@ class _ChargedModel(WrapperModel):
         # A replay skips the failed attempts, because it cannot restore their exceptions for the framework's retries.
         while (stored := await self._turn.step("ask the model", ask, again="\n\n")) is None and not outcomes:
             pass
-        outcome = outcomes[0] if outcomes else MESSAGES.validate_json(stored)[0]
+        outcome = outcomes[0] if outcomes else MESSAGES.validate_json(str(stored))[0]
         if isinstance(outcome, Exception):
             raise outcome
         assert isinstance(outcome, native.ModelResponse)
@@ -202,13 +202,13 @@ class _RecordedTools(WrapperToolset[Any]):
 
         async def call() -> tuple[str, str]:
             try:
-                results.append(result := await self._recorded(name, tool_args, ctx, tool))
+                results.append(await self._recorded(name, tool_args, ctx, tool))
             except (ModelRetry, ToolFailed) as error:
                 return "retry" if isinstance(error, ModelRetry) else "failed", error.message
             if not self.turn.durable:
                 return "result", ""
-            whole: Any = result if isinstance(result, native.ToolReturn) else native.ToolReturn(result)
-            return "result", RESULT.dump_json(whole).decode()
+            is_whole = type(results[0]) is native.ToolReturn
+            return "result", RESULT.dump_json(results[0] if is_whole else native.ToolReturn(results[0])).decode()
 
         kind, text = await self.turn.step(f"call {name} {ctx.tool_call_id}", call)
         if kind != "result":
