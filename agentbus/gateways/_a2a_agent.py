@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, M
 from contextlib import aclosing, suppress
 from hashlib import sha256
 from itertools import count
+from typing import cast
 from uuid import uuid4
 
 import httpx
@@ -103,9 +104,8 @@ class A2aAgent(Agent):
         client = await self._connected()
         context = ClientCallContext(service_parameters={"traceparent": ctx.trace} if ctx.trace else None)
         sent = client.send_message(a2a.SendMessageRequest(message=message), context=context)
-        assert isinstance(sent, AsyncGenerator)
         try:
-            async with aclosing(sent) as events:
+            async with aclosing(cast("AsyncGenerator[a2a.StreamResponse, None]", sent)) as events:
                 async for event in events:
                     yield event
                     if task.settled:

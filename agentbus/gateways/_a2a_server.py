@@ -44,7 +44,7 @@ from ._responses import while_connected
 
 PATH = "/a2a/{agent}"
 LONGEST_CONTEXT_ID = 1024
-INTERFACES = (("JSONRPC", "1.0"), ("HTTP+JSON", "1.0"), ("JSONRPC", "0.3"), ("HTTP+JSON", "0.3"))
+BINDINGS = ("JSONRPC", "HTTP+JSON")
 ON_LEAVE = "agentbus.on_leave"
 """The key in a request's scope of the `ExitStack` that is closed when the request has ended."""
 
@@ -59,7 +59,9 @@ async def a2a_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], 
             *create_rest_routes(handler, contexts, enable_v0_3_compat=True, path_prefix=PATH),
         ]
         yield [
-            Route(PATH + AGENT_CARD_WELL_KNOWN_PATH, partial(_card, frontend)),
+            Route(PATH + AGENT_CARD_WELL_KNOWN_PATH, partial(_card, frontend, "1.0")),
+            # The fields of a card for 0.3 are not valid in 1.0, and clients ask for a card without naming a version.
+            Route(f"{PATH}/0.3{AGENT_CARD_WELL_KNOWN_PATH}", partial(_card, frontend, "0.3")),
             # The SDK's last route is a mount at /{tenant}, which would match every path of the gateway.
             *(
                 Route(each.path, _A2aEndpoint(frontend, each), methods=list(each.methods or ()))
@@ -92,7 +94,7 @@ class _CallContextBuilder(DefaultServerCallContextBuilder):
         return context
 
 
-async def _card(frontend: Frontend, request: Request) -> Response:
+async def _card(frontend: Frontend, version: str, request: Request) -> Response:
     name = request.path_params["agent"]
     try:
         entry = await frontend.entry(request, name)
@@ -107,8 +109,7 @@ async def _card(frontend: Frontend, request: Request) -> Response:
         description=doc,
         version=entry.description.version,
         supported_interfaces=[
-            a2a.AgentInterface(url=url, protocol_binding=binding, protocol_version=version)
-            for binding, version in INTERFACES
+            a2a.AgentInterface(url=url, protocol_binding=binding, protocol_version=version) for binding in BINDINGS
         ],
         capabilities=a2a.AgentCapabilities(streaming=True),
         default_input_modes=["text/plain", "application/json"],

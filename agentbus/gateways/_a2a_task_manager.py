@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from hashlib import sha256
 from math import inf
-from typing import Any
+from typing import Any, cast
 
 from a2a import types as a2a
 from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
@@ -178,8 +178,7 @@ class TaskManager:
                     return None
             return await self._read_journal(task)
 
-        work = asyncio.current_task()
-        assert work is not None
+        work = cast("asyncio.Task[None]", asyncio.current_task())
         ON_WAIT.set(noted)
         try:
             error = await read()

@@ -10,7 +10,7 @@ from uuid import uuid4
 import httpx
 import pytest
 from a2a import types as a2a
-from a2a.client import A2ACardResolver, ClientConfig, create_client
+from a2a.client import ClientConfig, create_client
 from a2a.utils import errors
 
 from agentbus import Agent, Context, HandlerFailed, Node, NoResponders, Refused, on_start, rpc
@@ -117,20 +117,12 @@ class World:
         self.base = gateway.url
 
     async def http(self, key="anna"):
-        client = httpx.AsyncClient(headers={"Authorization": f"Bearer {key}"}, timeout=30, verify=False)
+        client = httpx.AsyncClient(headers={"Authorization": f"Bearer {key}"}, timeout=30)
         return await self.stack.enter_async_context(client)
 
     async def client(self, agent, key="anna", binding="JSONRPC", version="1.0", **config):
-        http = await self.http(key)
-        card = await A2ACardResolver(http, f"{self.base}/a2a/{agent}").get_agent_card()
-        (way,) = [
-            w for w in card.supported_interfaces if (w.protocol_binding, w.protocol_version) == (binding, version)
-        ]
-        del card.supported_interfaces[:]
-        card.supported_interfaces.append(way)
-        return await create_client(
-            card, ClientConfig(httpx_client=http, supported_protocol_bindings=[binding], **config)
-        )
+        config = ClientConfig(httpx_client=await self.http(key), supported_protocol_bindings=[binding], **config)
+        return await create_client(f"{self.base}/a2a/{agent}{'/0.3' if version == '0.3' else ''}", config)
 
     async def approve(self, question_id):
         desk = await self.node.request(WaitingRequest(id=question_id), WaitingReply)
