@@ -64,6 +64,7 @@ nav:
           - guides/turns.md
       - Integrations:
           - guides/gateways.md
+          - guides/a2a.md
           - guides/fastapi.md
           - guides/clients.md
       - Data and learning:
