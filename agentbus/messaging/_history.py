@@ -147,6 +147,7 @@ class _Repeats:
     count: int = 0
     error: BaseException | None = None
     details: dict[str, Any] | None = None
+    timer: asyncio.TimerHandle | None = None
 
 
 class HistoryWriter:
@@ -183,7 +184,9 @@ class HistoryWriter:
             self._soon = self._bus.loop.call_later(COLLECT_S, self._start_writing, context=self._context)
 
     def _start_writing(self) -> None:
-        self._soon = None
+        if self._soon is not None:
+            self._soon.cancel()
+            self._soon = None
         if self._queue and (self._task is None or self._task.done()):
             self._task = self._bus.loop.create_task(self._write(), name="history: write", context=self._context)
 
@@ -207,12 +210,14 @@ class HistoryWriter:
 
     def _release(self, key: tuple[str, str, str, str, type]) -> None:
         held = self._repeats.pop(key, None)
+        if held is not None and held.timer is not None:
+            held.timer.cancel()
         if held is not None and held.error is not None:
             kind, agent, behavior, name, _ = key
             fields = error_fields(held.error)
             self.add(kind, agent=agent, behavior=behavior, name=name, count=held.count, details=held.details, **fields)
-            self._repeats[key] = _Repeats()
-            self._bus.loop.call_later(EQUAL_S, self._release, key, context=self._context)
+            timer = self._bus.loop.call_later(EQUAL_S, self._release, key, context=self._context)
+            self._repeats[key] = _Repeats(timer=timer)
 
     def hosting(self, hosting: bool) -> None:
         """Record that the node has got its first agent, or has none left. Only nodes with agents answer discovery."""
@@ -278,6 +283,9 @@ class HistoryWriter:
         finally:
             self._closed, self._hosting = True, False
             self._plan_refresh()
+            for timer in (self._soon, *(held.timer for held in self._repeats.values())):
+                if timer is not None:
+                    timer.cancel()
             self._repeats.clear()
             self._queue.clear()
             tasks = [task for task in (self._task, *self._stores) if task is not None and not task.done()]
