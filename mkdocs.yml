@@ -76,6 +76,7 @@ nav:
           - guides/economics.md
           - guides/auctions.md
           - guides/escrow.md
+          - guides/hire.md
       - Fault tolerance:
           - guides/membership.md
           - guides/detection.md

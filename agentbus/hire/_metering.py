@@ -120,7 +120,8 @@ class _ChargedCall:
         tariff, debtor, now = tab.tariff, tab.debtor, self._seller.now()
         if self._number not in tab.charges or tab.closed or now >= (tab.expires_s or 0.0):
             raise Refused("the buyer has left this call, or its tab has expired. Send the request again")
-        cost = self._due + tariff.part + (tariff.byte and tariff.byte * part.ByteSize())
+        # Methods of a declared message are faster to reach through its class.
+        cost = self._due + tariff.part + (tariff.byte and tariff.byte * self._kind.ByteSize(part))
         if cost and debtor.debt + cost > tariff.credit:
             return cost
         self._due = 0

@@ -335,7 +335,7 @@ class TabAnswer(Generic[R]):
                 if self._ahead:
                     self._ahead -= 1
                 else:
-                    self._count(part.ByteSize() if self._tab.listing.byte else 0)
+                    self._count(self._kind.ByteSize(part) if self._tab.listing.byte else 0)
                 return part
             except StopAsyncIteration:
                 await self._leave(report=False)
