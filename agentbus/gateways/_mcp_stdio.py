@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from contextlib import aclosing
+import threading
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, suppress
 from typing import Any
 
 from mcp.server import NotificationOptions
@@ -24,6 +25,22 @@ from ._mcp_server import McpHandlers, McpRequest
 POLL_S = 2.0
 
 
+async def _input_lines() -> AsyncIterator[str]:
+    """The SDK's own reader cannot be cancelled, so SIGTERM and Ctrl-C would wait for the next line of input."""
+    loop, lines = asyncio.get_running_loop(), asyncio.Queue[bytes]()
+
+    def read() -> None:
+        with suppress(RuntimeError):  # The event loop has been closed.
+            with suppress(OSError), open(0, "rb", closefd=False) as source:
+                for line in source:
+                    loop.call_soon_threadsafe(lines.put_nowait, line)
+            loop.call_soon_threadsafe(lines.put_nowait, b"")
+
+    threading.Thread(target=read, name="standard input", daemon=True).start()
+    while line := await lines.get():
+        yield line.decode(errors="replace")
+
+
 class StdioGateway(Agent):
     """Serves agents to the MCP client that has started this process, and stops the node when its input ends."""
 
@@ -35,7 +52,8 @@ class StdioGateway(Agent):
     @lifespan
     async def _serve(self, ctx: Context) -> None:
         client = Client(ClientSettings(name=ctx.me), ctx, self._agents)
-        async with aclosing(Catalog(ctx)) as catalog, stdio_server() as (reader, writer):
+        lines: Any = _input_lines()
+        async with aclosing(Catalog(ctx)) as catalog, stdio_server(lines) as (reader, writer):
             handlers = McpHandlers(catalog, lambda: client, on_subscriptions_listen=ListenHandler(self._changes))
             server = handlers.server
             server.add_notification_handler("notifications/initialized", NotificationParams, self._initialized)

@@ -214,6 +214,7 @@ PAGES: Mapping[str, Page] = {
             *(f"agentbus.conversations.{name}" for name in ("tools", "sessions", "budgets", "sharing")),
         ),
     ),
+    "gateways": Page("Gateways", ("agentbus.gateways",)),
     "security": Page(
         "Identities, voter sets and peer scores",
         ("agentbus.security", "agentbus.security.electorate", "agentbus.security.scores"),
