@@ -16,6 +16,12 @@ def lazy_exports(package: str, modules: Mapping[str, tuple[str, ...]]) -> Callab
 
     def get(name: str) -> object:
         if name not in homes:
+            if name.isidentifier() and not name.startswith("_"):  # It may be a submodule, or the released path of one.
+                try:
+                    return import_module(f"{package}.{name}")
+                except ModuleNotFoundError as error:
+                    if error.name != f"{package}.{name}":
+                        raise
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
         value = getattr(import_module(homes[name]), name)
         setattr(sys.modules[package], name, value)

@@ -10,6 +10,7 @@ Only released paths belong here. A module with a leading underscore can move wit
 from __future__ import annotations
 
 import sys
+from functools import cache, partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
@@ -542,6 +543,8 @@ def _moved_modules() -> dict[str, str]:
 MOVED = _moved_modules()
 """The present path of each released path."""
 
+_PACKAGES = {path.rpartition(".")[0] for path in MOVED}
+
 
 class Finder:
     """Finds and loads a module by a released path."""
@@ -573,19 +576,38 @@ class Finder:
         return program(MOVED[name])
 
 
+class AttributeHook:
+    """Makes the released modules of a package available as its attributes.
+
+    After ``import agentbus.learning``, a program may use ``agentbus.learning.rules``, because Python assigns each
+    imported module to its package. A moved module is assigned under its present name only. This finder finds nothing,
+    but gives a package a ``__getattr__`` for the released names when the package imports a module.
+    """
+
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: ModuleType | None = None) -> None:
+        """See `importlib.abc.MetaPathFinder`."""
+        parent = name.rpartition(".")[0]
+        if parent in _PACKAGES and (package := sys.modules.get(parent)):
+            vars(package).setdefault("__getattr__", partial(released_name, parent))
+
+
 def program(module: str) -> CodeType:
     """Code that runs a module as ``python -m`` does."""
     return compile(f"import runpy; runpy.run_module({module!r}, run_name='__main__', alter_sys=True)", module, "exec")
 
 
 def released_name(module: str, name: str) -> object:
-    """Return the class, function or constant that `module` had under `name` in a released version."""
+    """Return the submodule, class, function or constant that `module` had under `name` in a released version."""
+    if f"{module}.{name}" in MOVED:
+        return import_module(f"{module}.{name}")
     if not (present := _aliases(module).get(name)):
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     home, _, present = present.rpartition(".")
     return getattr(import_module(_path(home) if home else module), present)
 
 
+@cache
 def _aliases(module: str) -> dict[str, str]:
     words = next((words for name, words in _entries(_NAMES) if _path(name) == module), ())
     return {old: new for old, _, new in (word.partition("=") for word in words)}
@@ -617,6 +639,7 @@ def _protect_export(path: str) -> None:
 
 
 def install() -> None:
-    """Register the finder, once."""
+    """Register the finders, once."""
     if Finder not in sys.meta_path:
+        sys.meta_path.insert(0, AttributeHook)
         sys.meta_path.append(Finder)  # pyright: ignore[reportArgumentType]

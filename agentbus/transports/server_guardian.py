@@ -1,6 +1,8 @@
 """The process that owns the embedded nats-server."""
 
 # ruff: noqa: F405
+import sys
+
 from .embedded._server_guardian import *  # noqa: F403
 
 __all__ = [
@@ -17,3 +19,6 @@ __all__ = [
     "try_lock",
     "write_private",
 ]
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]))
