@@ -12,7 +12,6 @@ from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from itertools import chain
 from typing import Generic, TypeVar
 
 V = TypeVar("V", bound=Hashable)
@@ -24,12 +23,15 @@ STRAGGLER = 3.0
 """A run that takes this many times the median is also given to another provider."""
 MIN_STRAGGLER_S = 1.0
 """Shorter runs are never repeated, because ordinary jitter would make the buyer pay twice."""
+MAX_AHEAD = 8
+"""The most results of a provider that may wait for their check. A cheat that skips the work is faster than the honest
+providers, and would otherwise be paid for the whole job before it is caught."""
 STRIKES = 3
 """The failures in a row after which a provider gets no new chunks, and the most attempts of a provider at one chunk."""
 
 
 @dataclass(slots=True)
-class Chunk(Generic[V]):
+class ChunkProgress(Generic[V]):
     """The progress of one chunk.
 
     Attributes:
@@ -88,7 +90,7 @@ class CheckedJob(Generic[V]):
         adaptive: bool,
         random: Callable[[], float],
     ) -> None:
-        self.chunks = [Chunk[V]() for _ in range(size)]
+        self.chunks = [ChunkProgress[V]() for _ in range(size)]
         self.active = dict.fromkeys(prices)
         self.cheats: list[str] = []
         self.pending: dict[int, None] = {}
@@ -127,11 +129,16 @@ class CheckedJob(Generic[V]):
 
     def work_for(self, provider: str) -> int | None:
         """Return the chunk that a provider should run next, if the limit allows."""
-        fresh = range(self._started, min(self._started + 1, len(self.chunks)))
-        for index in chain(self.pending, fresh):
+        for index in self._candidates(provider):
             if self.chunks[index].needs_run and self._may_run(provider, index) and self._preferred(provider, index):
                 return index
         return None
+
+    def _candidates(self, provider: str) -> Iterator[int]:
+        yield from self.pending
+        ahead = sum(provider in self.chunks[index].results for index in self.pending)
+        if self._started < len(self.chunks) and ahead < MAX_AHEAD:
+            yield self._started
 
     def _may_run(self, provider: str, index: int) -> bool:
         chunk, streak = self.chunks[index], self._streaks[provider]
@@ -212,7 +219,7 @@ class CheckedJob(Generic[V]):
         del self.chunks[index].running[provider]
         return index, began
 
-    def _compare(self, chunk: Chunk[V]) -> Iterator[str]:
+    def _compare(self, chunk: ChunkProgress[V]) -> Iterator[str]:
         """If two results agree, credit their providers, and yield the providers of other results."""
         if len(chunk.results) < 2:
             return

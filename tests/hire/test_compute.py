@@ -10,7 +10,7 @@ from agentbus.errors import AllFailed, BudgetExceeded, EscrowRefused, TooFewRepl
 from agentbus.hire import compute
 from agentbus.market import EscrowClient, EscrowLedger
 
-from .market import ECHO, InlineProvider, fund
+from .market import ECHO, InlineProvider, fund, program
 
 CHUNKS = [b"chunk %d" % number for number in range(60)]
 
@@ -94,3 +94,9 @@ async def test_a_job_needs_two_providers_and_money(running, count, funds, error)
     async with running(*(InlineProvider() for _ in range(count)), funds=funds) as (node, address):
         with pytest.raises(error):
             await compute(node, address, CHUNKS, limit=10**5)
+
+
+async def test_a_result_may_have_the_size_of_the_limit(running):
+    async with running(InlineProvider(), InlineProvider()) as (node, _):
+        address = await node.content.put(program("(call $put (i32.const 1048576))", pages=17))
+        assert (await compute(node, address, [b""], limit=20)).results == [bytes(1 << 20)]

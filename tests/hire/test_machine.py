@@ -50,3 +50,11 @@ def test_an_expensive_provider_only_settles_disputes():
     assert job.assign("dear", 0.0) == 0
     job.finished("dear", "right", 0.0)
     assert job.cheats == ["b"]
+
+
+def test_a_fast_provider_waits_for_its_results_to_be_checked():
+    job = new_job(100, {"fast": 1, "slow": 1})
+    while job.assign("fast", 0.0) is not None:
+        job.finished("fast", "unchecked", 0.0)
+    assert job.runs == 8
+    assert job.assign("slow", 0.0) == 0

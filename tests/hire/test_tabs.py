@@ -317,3 +317,23 @@ def test_priced_refuses_wrong_uses():
         priced(heard)
     with pytest.raises(DefinitionError, match="not a Hosted"):
         priced(call=1)(WithAccount())
+
+
+@simulated
+async def test_a_handlers_own_timeout_loses_no_part_that_waits_for_credit(sim):
+    class Hurried(WithAccount):
+        @rpc(Words, Word)
+        @priced(part=10, credit=10)
+        async def words(self, asked, ctx):
+            try:
+                async with asyncio.timeout(1.0):
+                    for text in ("one", "two", "three"):
+                        yield Word(text=text)
+            except TimeoutError:
+                yield Word(text="late")
+
+    _, buyer = await market(sim, Hurried())
+    async with hire(buyer, await offer(buyer), limit=100) as tab, tab.stream(Words(), Word) as answer:
+        await asyncio.sleep(2.0)
+        assert [word.text async for word in answer] == ["one", "two", "late"]
+    assert tab.paid == 30
