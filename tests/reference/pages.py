@@ -211,7 +211,7 @@ PAGES: Mapping[str, Page] = {
         "Language-model agents",
         (
             "agentbus.conversations",
-            *(f"agentbus.conversations.{name}" for name in ("tools", "sessions", "budgets", "sharing")),
+            *(f"agentbus.conversations.{name}" for name in ("tools", "sessions", "budgets", "sharing", "hosting")),
         ),
     ),
     "gateways": Page("Gateways", ("agentbus.gateways",)),
