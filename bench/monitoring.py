@@ -25,9 +25,9 @@ from agentbus.runtime._run import on_best_loop
 
 from .broker import broker
 
-ROUNDS = 9
-REQUESTS = 1000
-EVENTS = 100_000
+ROUNDS = 7
+REQUESTS = 500
+EVENTS = 30_000
 COLLECTOR = """
 from http.server import BaseHTTPRequestHandler, HTTPServer
 

@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, Node, StreamLimits
 from agentbus.messaging import _stream_monitor as stream_watch
-from agentbus.security.realm import _folder as folder
+from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
 from tests.nats_server import NatsServer
 from tests.security.realms.world import World
@@ -106,9 +106,11 @@ async def test_doctor_names_a_server_without_jetstream(tmp_path):
 
 async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp_path, monkeypatch):
     with monkeypatch.context() as older:
-        present = folder.permissions
+        present = account_jwts.permissions
         older.setattr(separation, "KINDS", tuple(kind for kind in separation.KINDS if kind != "content"))
-        older.setattr(folder, "permissions", lambda layout: {**present(layout), "observer": present(layout)["joiner"]})
+        older.setattr(
+            account_jwts, "permissions", lambda layout: {**present(layout), "observer": present(layout)["joiner"]}
+        )
         world = World(tmp_path / "my plant")
     place = world.realm.folder
     world.start()
