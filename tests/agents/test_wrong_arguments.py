@@ -51,7 +51,11 @@ async def test_a_recipient_is_named_in_text(verb: str, to: object, text: str) ->
 @pytest.mark.parametrize("options", [{}, {"durable": True}, {"spread": True}])
 @pytest.mark.parametrize(
     ("topic", "text"),
-    [(3, "topic 3 is not a text: write '3'"), (["a"], "topic ['a'] is not a text"), (b"a", "topic b'a' is not a text")],
+    [
+        (3, "topic 3 is not a string. Instead, write '3'"),
+        (["a"], "topic ['a'] is not a string"),
+        (b"a", "topic b'a' is not a string"),
+    ],
 )
 async def test_a_topic_is_a_text(options: dict[str, Any], topic: Any, text: str) -> None:
     async with Node("memory://") as node:
@@ -84,7 +88,7 @@ async def test_the_message_is_named_where_the_topic_is_right() -> None:
         (lambda node: node.delegate(WORD, StringValue, deadline_s="5"), "deadline_s='5'"),
         (lambda node: node.delegate(WORD, StringValue, deadline_s=inf), "deadline_s=inf"),
         (lambda node: node.delegate(WORD, StringValue, bid_window_s="5"), "bid_window_s='5'"),
-        (lambda node: node.publish(WORD, plain=True, subject=3), "subject 3 is not a text: write '3'"),
+        (lambda node: node.publish(WORD, plain=True, subject=3), "subject 3 is not a string. Instead, write '3'"),
     ],
 )
 async def test_a_text_in_place_of_a_number_is_named(speak: Callable[[Any], Any], text: str) -> None:

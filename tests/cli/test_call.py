@@ -236,7 +236,7 @@ async def test_an_answer_that_does_not_end_is_an_error(server: NatsServer, realm
         wanted = '{"celsius": 1, "room": "endless"}'
         ended = await call(server, realm, "forecaster", "tell", wanted, "--timeout", "1")
     assert (ended.status, ended.out) == (1, '{"celsius": 1.0}\n')
-    assert ended.err.startswith("error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s: ")
+    assert ended.err.startswith("error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s. ")
 
 
 @pytest.mark.parametrize(
@@ -360,5 +360,5 @@ async def test_an_unknown_scheme_shows_no_password(url: str) -> None:
     ended = await agentbus("ps", "--url", url)
     assert ended.status == 1
     assert ended.err.startswith("error: UnknownScheme: ")
-    assert "use one of memory://, embedded://, nats://, tls://" in ended.err
+    assert "Use one of memory://, embedded://, nats://, tls://" in ended.err
     assert "topsecret" not in ended.err

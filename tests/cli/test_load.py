@@ -282,7 +282,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
         (("echo", "Reading", "--plot", "no/such/folder.html"), 2, "there is no such folder"),
         (("echo", "Reading", "--plot", "tests"), 2, "is a folder. Give a file name, such as 'tests/load.html'"),
         (("echo", "Reading", "{}", "--data", "x"), 2, "leave the JSON out"),
-        (("echo",), 2, "1 word: write agentbus load AGENT TYPE [JSON]"),
+        (("echo",), 2, "arguments. Write agentbus load AGENT TYPE [JSON]"),
         (("echo", "Reading", "--url", "memory://"), 2, "memory:// works only within one process"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else None,

@@ -215,7 +215,7 @@ async def test_a_file_that_somebody_has_written_is_kept(tmp_path: Path) -> None:
     (tmp_path / "house.py").write_text(HOUSE)
     (tmp_path / "house.proto").write_text("mine")
     ended = await agentbus("proto", "--export", "house", cwd=tmp_path)
-    assert (ended.status, "name another folder with --out" in ended.err) == (1, True)
+    assert (ended.status, "Choose another folder with --out" in ended.err) == (1, True)
     assert (tmp_path / "house.proto").read_text() == "mine"
     assert not (tmp_path / "house").exists()
 
@@ -233,4 +233,4 @@ async def test_a_running_agent_describes_its_messages(server: NatsServer, realm:
 @pytest.mark.parametrize("words", [(), ("protos", "--from", "hall"), ("--export", "a", "--from", "b")])
 async def test_one_thing_is_asked_for_at_a_time(words: tuple[str, ...]) -> None:
     ended = await agentbus("proto", *words)
-    assert (ended.status, "say one of DIR, --export MODULE and --from AGENT" in ended.err) == (2, True)
+    assert (ended.status, "give exactly one of DIR, --export MODULE and --from AGENT" in ended.err) == (2, True)

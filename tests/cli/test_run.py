@@ -125,7 +125,7 @@ async def test_told_to_stop_while_it_starts_it_stops(house: Path) -> None:
             "agent 'thermostat' is already an instance. Name its class instead",
         ),
         (["house:Doomed", "--set", "doomed.x=1"], 2, "--set doomed.x=1: Doomed takes none"),
-        (["house:ready", "--set", "hut.x=1"], 2, "--set hut.x=1: no agent 'hut' here, but thermostat"),
+        (["house:ready", "--set", "hut.x=1"], 2, "--set hut.x=1: there is no agent 'hut' here"),
         (
             ["house:Thermostat", "--set", "target=cold"],
             1,

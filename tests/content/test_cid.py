@@ -110,5 +110,5 @@ def test_a_block_is_checked_against_its_address() -> None:
     verify(HELLO, b"hello world\n")
     with pytest.raises(ContentInvalid, match=f"{TEXT} does not match its address: .* Get it from another source"):
         verify(HELLO, b"hello world")
-    with pytest.raises(ContentInvalid, match="more than 4,194,304"):
+    with pytest.raises(ContentInvalid, match="more than the limit of 4,194,304"):
         verify(HELLO, bytes(MAX_BLOCK + 1))

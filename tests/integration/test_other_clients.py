@@ -395,7 +395,7 @@ async def test_a_foreign_error_to_a_frame_has_its_type_and_the_remedy(url: str) 
         agent = Foreign(page)
         agent.headers = {"Nats-Service-Error": "no room", "Nats-Service-Error-Code": "429"}
         await page.flush()
-        with pytest.raises(Busy, match=r"^no room \(.*plain=True\)$"):
+        with pytest.raises(Busy, match=r"^no room \(pass plain=True.*\)$"):
             await node.request(Reading(), Reading, to="boiler")
         with pytest.raises(Busy, match=r"^no room$"):
             await node.request(Reading(), Reading, to="boiler", plain=True)

@@ -62,7 +62,7 @@ def test_a_limit_is_the_greatest_latency_that_is_allowed(text: str) -> None:
     ],
 )
 def test_a_wrong_condition_is_refused_with_what_to_write(text: str, remedy: str) -> None:
-    with pytest.raises(ValueError, match=r"write|as") as refused:
+    with pytest.raises(ValueError, match=r"[Ww]rite|as") as refused:
         read_condition(text)
     assert remedy in str(refused.value)
 

@@ -108,7 +108,8 @@ def test_type_checkers_find_each_path_that_pages_and_examples_show() -> None:
     imported = re.compile(r"^from (agentbus[\w.]*) import", re.MULTILINE)
     shown = {path for page in pages for path in imported.findall(page.read_text())}
     assert len(shown) > 20
-    assert [path for path in shown if "._" in path] == [], "Pages and examples show only public paths."
+    private = {path for path in shown if re.search(r"\._[a-z]", path)}
+    assert private == {"agentbus._moved"}, "Only the table of moved examples imports a private module."
     shown |= {*(HERE / "shown-paths.txt").read_text().split()}
     root = Path(agentbus.__file__).parents[1]
     for path in shown:

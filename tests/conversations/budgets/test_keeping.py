@@ -168,14 +168,14 @@ def test_a_payment_that_its_owner_has_not_signed_pays_for_nothing() -> None:
 
         refused = "does not pay for this call, because node 'one' has not signed the payment with its current key"
         assert await pays(trip) is True, "whoever is paid may have others work for it"
-        assert await pays(trip, name="purse") == f"budget 'purse' of 'owner': {refused}"
-        assert await pays(trip, name="turns", turn="t") == f"budget 'turns' of 'owner': {refused}"
-        assert await pays(trip, since_s=2**40) == f"budget 'trip' of 'owner': {refused}"
-        assert await pays(trip, signature=bytes(64)) == f"budget 'trip' of 'owner': {refused}"
+        assert await pays(trip, name="purse") == f"budget 'purse' of 'owner' {refused}"
+        assert await pays(trip, name="turns", turn="t") == f"budget 'turns' of 'owner' {refused}"
+        assert await pays(trip, since_s=2**40) == f"budget 'trip' of 'owner' {refused}"
+        assert await pays(trip, signature=bytes(64)) == f"budget 'trip' of 'owner' {refused}"
         assert "'owner' has not signed the payment" in str(await pays(trip, signature=b""))
         assert await pays(turns) is True
         assert await pays(turns) is False, "a copy pays for the same turn"
-        assert await pays(turns, turn="another") == f"budget 'turns' of 'owner': {refused}"
+        assert await pays(turns, turn="another") == f"budget 'turns' of 'owner' {refused}"
         assert await settled(sim, trip) == {"trip": 1, "turns": 1}
 
     Simulation().run(scenario)

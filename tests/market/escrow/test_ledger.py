@@ -468,7 +468,7 @@ def test_whole_numbers_of_any_type_are_paid_and_wrong_arguments_are_named() -> N
             assert receipt == await alice.transfer(f"pay-{number}", "alice", "bob", 5)
         assert await alice.balance("bob") == 115
         for wrong, text in (
-            (lambda: alice.open(5, "a"), "transaction=5 is of type int: give a text"),  # type: ignore[arg-type]
+            (lambda: alice.open(5, "a"), "transaction=5 is of type int. Pass a string"),  # type: ignore[arg-type]
             (lambda: alice.open("a b", "a"), "transaction='a b' is not a valid name"),
             (lambda: alice.transfer("x", "alice", None, 5), "payee=None is of type NoneType"),  # type: ignore[arg-type]
             (lambda: alice.hold("x", "alice", "bob", 5, for_s=None), "for_s=None is of type"),  # type: ignore[arg-type]

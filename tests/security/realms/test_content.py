@@ -113,7 +113,7 @@ async def test_what_only_some_may_read_is_not_sent_to_many(member: Members) -> N
         (["anna\nbert"], "not allowed"),
         (["role:"], "role:operator"),
         ([""], "role:operator"),
-        ([f"a{number}" for number in range(257)], "257 readers, 256 are allowed"),
+        ([f"a{number}" for number in range(257)], "257 readers, but only 256 are allowed"),
     ],
 )
 async def test_readers_that_are_none_are_refused(member: Members, readers: list[str], why: str) -> None:
