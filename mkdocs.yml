@@ -60,6 +60,7 @@ nav:
           - guides/command-line.md
       - Language models:
           - guides/conversations.md
+          - guides/hosted-agents.md
           - guides/team.md
           - guides/turns.md
       - Integrations:
@@ -100,6 +101,7 @@ nav:
       - deployment.md
       - configuration.md
       - guides/monitoring.md
+      - guides/dashboard.md
       - guides/operating-a-realm.md
       - upgrading.md
       - SECURITY.md

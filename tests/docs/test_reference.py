@@ -27,7 +27,7 @@ def test_every_public_name_is_on_a_page() -> None:
 def test_internal_arguments_are_left_out() -> None:
     shown = "\n".join(block for name in ("context", "content", "learning") for block in pages.PAGES[name].blocks())
     assert "`timeout_s`" in shown
-    assert re.findall(r"`(?:_\w+|port|inbound|hear_sent)`", shown) == []
+    assert re.findall(r"`(?:_\w+|Port|Inbound[^`]*|hear_sent)`", shown) == []
 
 
 def test_a_page_that_was_changed_is_missing_or_is_left_over_is_out_of_date(tmp_path: Path) -> None:
