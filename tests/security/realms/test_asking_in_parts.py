@@ -53,8 +53,8 @@ def desk(world: World, tmp_path: Path) -> str:
         (
             '"ab c"',
             1,
-            "error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s: "
-            "ask for more with --timeout\n",
+            "error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s. "
+            "Wait longer with --timeout\n",
         ),
     ],
     ids=["whole", "an error halfway", "no end"],
