@@ -144,6 +144,9 @@ def _tls_context(cert: str | os.PathLike[str] | None, key: str | os.PathLike[str
 class _GuardedProtocol(H11Protocol):
     """uvicorn's HTTP/1.1 connection, with a connection limit and with time limits for a client that stalls."""
 
+    app: Any
+    app_state: dict[str, Any]
+
     def __init__(
         self,
         config: Config,

@@ -93,7 +93,8 @@ class ClientRegistry:
             try:
                 text = read_text(self._path)
             except ConfigurationError as error:
-                text, problems = "", [error]
+                text = ""
+                problems.append(error)
             settled, previous = text == previous, text  # An editor may be halfway through writing the file.
             if not settled or (text == self._applied and not retry):
                 continue

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, suppress
@@ -42,7 +43,7 @@ async def _input_lines() -> AsyncIterator[str]:
 
 
 class StdioGateway(Agent):
-    """Serves agents to the MCP client that has started this process, and stops the node when its input ends."""
+    """Serves agents to the MCP client that has started this process, and stops the process when its input ends."""
 
     def __init__(self, agents: Sequence[str]) -> None:
         self._agents = served_names(agents)
@@ -63,6 +64,8 @@ class StdioGateway(Agent):
                 await server.run(reader, writer, options)
             finally:
                 announcing.cancel()
+        signal.raise_signal(signal.SIGTERM)  # Returning would stop the node too, but with a warning.
+        await asyncio.Event().wait()
 
     async def _initialized(self, request: McpRequest, params: object) -> None:
         self._session = request.session  # Before 2026-07-28, a client is notified without subscribing.

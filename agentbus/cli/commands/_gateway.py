@@ -12,7 +12,7 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run import host, on_best_loop
 
@@ -41,7 +41,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.new_client is not None:
         _new_client(arguments)
     elif arguments.agents:
-        logs.configure(arguments.log_level, json=arguments.json or None)
+        configure_logs(arguments.log_level, json=arguments.json or None)
         on_best_loop(_serve(arguments))
     else:
         raise UsageError("no agent was named. Name the agents to serve, as in: agentbus gateway assistant")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run import host, on_best_loop
 
@@ -24,7 +24,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    logs.configure(arguments.log_level, json=arguments.json or None)
+    configure_logs(arguments.log_level, json=arguments.json or None)
     on_best_loop(_serve(arguments))
     return 0
 
