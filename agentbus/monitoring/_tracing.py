@@ -160,14 +160,13 @@ class _SpanMiddleware(BehaviorMiddleware):
         return _SpanPlace(trace_id, span_id, parent_id, True, repeated or not caused.message)
 
     def _handler_span(self, ctx: Context, inbound: Inbound, behavior: str, place: _SpanPlace) -> Span:
+        # The SDK validates and encodes each attribute, so there are few. The message's id names its sender.
         attributes: dict[str, Any] = {
             "messaging.system": "nats",
             "messaging.operation.name": "process",
             "messaging.operation.type": "process",
             "messaging.destination.name": inbound.subject,
-            "messaging.message.id": ctx.message_id,
-            "messaging.client.id": ctx.node,
-            "agentbus.sender": ctx.sender,
+            "messaging.message.id": inbound.caused(ctx._index).message,
         }
         if inbound.job is not None:
             attributes["agentbus.attempt"] = ctx._attempt[0]
