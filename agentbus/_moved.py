@@ -40,9 +40,9 @@ aggregation: accounts=_mass_accounting bins=_quantile_sketch codec config ledger
 bidding: awards=_award_rules contracts deals=_contracts decisions=_decision_history delegating=_buyer job_records
     known_bidders=_job_records negotiation=_contract_net proposals=_codec
 blackboard: clock=_crdt codec config crdt machine model seat=_policy_access service watch=_policy_access
-cli: acts=_common_options arguments=_common_options failures=_error_output imports=_user_imports
-    joining=_connection link=_connection output program=_main requesting=_framed_request screen=_output
-    verifying=_frame_signatures
+cli>_inspection: cause_tree cause_words=_cause_tree causes=_chain_search census=_discovery services=_discovery
+cli: acts=_common_options arguments=_common_options failures=_error_output imports=_user_imports joining=_connection
+    link=_connection output program=_main requesting=_framed_request screen=_output verifying=_frame_signatures
 cli>cli._types: addressing=_endpoint_lookup answering=_endpoint_lookup decoding=_message_decoding
     describing=_type_descriptions json_example=_json_mapping known_types=_registry map_order=_json_mapping protoc
     wire_dump=_message_decoding
@@ -55,9 +55,7 @@ cli>cli.commands._audit: audit_chain=_chain_search auditing=_verification logged
 cli>cli.commands._load: load_command=_runner load_ears=_subscribers load_messages=_messages load_targets=_targets
 cli>cli.commands._proto: exporting=_export proto_text
 cli>cli.commands._realm: changing=_change founding=_init_options telling=_realm_sync
-cli>_inspection: cause_tree cause_words=_cause_tree causes=_chain_search census=_discovery services=_discovery
-cli>cli.commands._why: decisions=_job_decisions
-    explaining=_lookup
+cli>cli.commands._why: decisions=_job_decisions explaining=_lookup
 cli.commands: approve audit budget call content dead demo demo_heal demo_learn demo_team detect heal identity load
     members new proto ps realm run server session tap why
 cli.content>cli.commands._content: adding=_add cars=_car_archives getting=_get keeping=_pins_and_gc origins=_provenance
@@ -69,8 +67,9 @@ content: adding=_add car carrying=_large_messages cid dag door=_lazy_service exp
 content.gateway: answers=_response asked=_request blocks=_path_resolution connections=_server server
 content.provenance: claims=_signed_statements drawing=_lineage_output envelope=_dsse_envelope lineage
     statement=_in_toto_statement
-content.replicas: codec copying=_service deciding=_replication_decisions holdings=_local_inventory keeping=_store_sync
-    machine model questions=_machine service shelf=_local_store stores=_remote_inventory talk=_protocol
+content.replicas: codec copying=_service deciding=_replication_decisions holdings=_local_inventory
+    keeping=_local_store_sync machine model questions=_machine service shelf=_local_store stores=_remote_inventory
+    talk=_protocol
 content.store: batches=_write_batch blocks=_block_store collecting=_garbage_collection index reads=_eviction
     reserve=_space segments trees writing=_writer
 content.transfer: codec exchange=_service fetcher=_downloader holder=_uploader keeping=_block_writer
@@ -84,7 +83,7 @@ conversations.models: assembling=_stream_assembly calling=_function_model charac
     form=_chat_format openai=_openai_client recording replaying=_replay scripted_server scripting=_scripted_chunks
 conversations.sessions: archive=_history_store codec history=_session joining=_history_editing judging=_turn_lease model
     naming=_open_and_list opening=_open_and_list shortening=_history_editing turn=_turn_lease
-conversations.sharing: asking=_client codec hosting=_host
+conversations.sharing: asking=_remote_model codec hosting=_host
 conversations.tools: approving=_approvals arguments=_argument_schema calling=_function_tool codec docstrings=_tool_spec
     finding=_remote_tools marked=_tool_spec marking=_decorator offering=_decorator protobuf=_argument_schema results
     secrecy=_results turn=_toolbox
@@ -128,7 +127,7 @@ ledger: answers=_record_queue askers=_record_queue audit=_verification codec com
     merkle model notes=_signed_checkpoints reading=_reader rules=_recording_rules service signing=_signers store
     syncing=_disk_files tiles witness
 load: answerers=_targets chart conditions=_thresholds events=_event_targets finding=_max_rate_runner found=_result
-    generator hearers=_subscriber_statistics latency pings=_samplers rates report schedule search=_rate_search
+    generator hearers=_event_outcomes latency pings=_samplers rates=_send_rates report schedule search=_rate_search
     strain=_samplers targets timeline=_latency_timeline trial=_test_run verdict=_bottleneck watch=_samplers
 market: assignment=_assignment_auction bundles=_bundle_auction codec commitment=_commit_reveal double_auction
     dutch=_open_auctions english=_open_auctions model order_book=_double_auction reputation rounds=_bundle_simulation
@@ -175,7 +174,7 @@ security.realm: books=_registry_file certificates changing=_permissions claims=_
 security.scores: config=_machine machine model service
 security.sealing: boxes=_recipient_encryption codec config=_machine content_keys=_group_encryption
     groups=_group_encryption machine model service
-sharding: checks=_spot_checker codec collecting=_results config=_model desk=_scheduler holding=_processor
+sharding: checks=_spot_checker codec collecting=_result_collection config=_model desk=_scheduler holding=_processor
     inspector=_spot_checker journal=_job_streams knowledge=_worker_view log=_result_log machine model service
     work=_processor
 storage: bucket model store=_model watch
@@ -211,6 +210,8 @@ transports.nats: bursts=_batch_publisher consumer=_pull_consumer denials=_permis
 
 # The released names that a module gets when it is imported by an old path: ``module: Old=New Old=other.module.New``.
 _NAMES = """
+_inspection._cause_tree: Tree=CauseTree
+_inspection._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
 agents._context: Surroundings=agents._host_protocols.AgentView
 agents._delegation: Delegating=DelegationMixin
 agents._host_protocols: Hosting=NodeView
@@ -228,11 +229,7 @@ bidding._job_records: Audience=KnownBidders
 blackboard._policy_access: Host=BoardHost
 cli._common_options: Act=Subcommand add_acts=add_subcommands
 cli._connection: Inbox=_inspection._queries.ResponseQueue Link=CommandConnection
-    MAX_ANSWERS=_inspection._queries.MAX_ANSWERS
-    MAX_BYTES=_inspection._queries.MAX_BYTES QUIET_S=_inspection._queries.QUIET_S
-    unfinished=_inspection._queries.unfinished
-cli.commands._dead: PAGE=_inspection._dead_letters.PAGE
-_inspection._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
+    MAX_ANSWERS=_inspection._queries.MAX_ANSWERS QUIET_S=_inspection._queries.QUIET_S
 cli._frame_signatures: Onlooker=CapturedFrameVerifier Signature=SignatureStatus
 cli._framed_request: Asker=RequesterNode
 cli._output: Screen=LiveTable
@@ -246,7 +243,6 @@ cli.commands._load._runner: Command=LoadCommand
 cli.commands._load._subscribers: Ear=EventSubscriber Statistics=SubscriberCensus read_ears=read_subscribers
 cli.commands._load._targets: Finder=TargetResolver
 cli.commands._tap: Backlog=FrameBacklog
-_inspection._cause_tree: Tree=CauseTree
 content._attestation: Attester=StatementSigner Attesting=AttestingGuard
 content._backend: Station=ContentBackend
 content._dag: Kind=NodeKind Link=DagLink Node=DagNode
@@ -264,13 +260,13 @@ content.provenance._lineage: Step=LineageStep
 content.provenance._signed_statements: Claim=OriginClaim Signer=EnvelopeSigner
 content.replicas._local_inventory: Holdings=LocalInventory
 content.replicas._local_store: Shelf=ReplicaStore
+content.replicas._local_store_sync: Keeping=StoreSync
 content.replicas._machine: Copies=ReplicationMachine Question=PendingQuery Questions=PendingQueries
 content.replicas._model: Ask=InventoryQuery Kept=ReplicaState Lacking=ReplicaShortage Want=ReplicaRequest
 content.replicas._protocol: Listener=ReplicaListener Talk=ReplicaProtocol
 content.replicas._remote_inventory: Store=RemoteStore Stores=RemoteInventory
 content.replicas._replication_decisions: Decisions=ReplicationPlanner Order=ReplicationOrder
 content.replicas._service: Copying=ReplicaFetcher
-content.replicas._store_sync: Keeping=StoreSync
 content.store._eviction: Reads=AccessTimes
 content.store._segments: Place=BlockLocation
 content.store._space: Reserve=DiskReserve
@@ -383,15 +379,15 @@ ledger._signed_checkpoints: Signature=NoteSignature
 ledger._store: Store=LogStore
 ledger._tiles: Place=TileAddress
 load._bottleneck: Backlog=EventBacklog Signs=LoadSymptoms
+load._event_outcomes: Heard=SubscriberCounts Hearers=SubscriberTracker
 load._event_targets: Events=LiveEvents Look=StatisticsPoller
 load._generator: Sending=ScheduledMessage
 load._latency_timeline: Timeline=LatencyTimeline
 load._max_rate_runner: Finder=MaxRateRunner Finding=MaxRateResult
 load._rate_search: Search=RateSearch
-load._rates: Rate=SendRate
 load._result: Found=LoadResult
 load._samplers: Pings=BrokerLatencySampler Strain=CpuSampler Watch=PeriodicSampler
-load._subscriber_statistics: Heard=SubscriberCounts Hearers=SubscriberTracker
+load._send_rates: Rate=SendRate
 load._targets: Answerers=ResponderCounter Parts=StreamingRequests Plain=JsonRequests
 load._test_run: Plan=LoadPlan
 market.escrow._machine: Answer=CommandOutcome Fetch=FetchRecords

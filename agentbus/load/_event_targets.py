@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from ..agents._sender_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
+from ._event_outcomes import SubscriberCounts, SubscriberTracker
 from ._generator import LATER, Generator, ScheduledMessage
-from ._subscriber_statistics import SubscriberCounts, SubscriberTracker
 from ._targets import Messages, Target
 
 CATCH_UP_S = 30.0

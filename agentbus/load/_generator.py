@@ -13,9 +13,9 @@ from ..errors import AgentBusError
 from ._bottleneck import GeneratorStrain
 from ._latency import Latencies
 from ._latency_timeline import LatencyTimeline
-from ._rates import SendRate
 from ._samplers import CpuSampler
 from ._schedule import as_fast_as_possible, by_schedule
+from ._send_rates import SendRate
 
 
 class ScheduledMessage(NamedTuple):

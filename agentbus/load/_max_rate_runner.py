@@ -13,8 +13,8 @@ from ..errors import AgentBusError
 from ._bottleneck import KEPT, LINK, REFUSALS
 from ._generator import ScheduledMessage
 from ._rate_search import RateSearch, messages_for
-from ._rates import steady
 from ._result import LoadResult
+from ._send_rates import steady
 from ._targets import Target
 from ._test_run import LoadPlan, Progress, trial
 from ._thresholds import Condition

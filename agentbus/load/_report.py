@@ -14,8 +14,8 @@ from ..observability._terminal import printable
 from . import _chart as chart
 from ._latency import PERCENTILES, Latencies
 from ._max_rate_runner import MaxRateResult
-from ._rates import shown
 from ._result import LoadResult
+from ._send_rates import shown
 from ._thresholds import Condition
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self
 
-from ._rates import SendRate
+from ._send_rates import SendRate
 
 BREATH_S = 0.001
 """Seconds for which late messages are sent back to back before yielding to the event loop."""

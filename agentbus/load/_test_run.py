@@ -11,9 +11,9 @@ from typing import Any
 
 from ..agents._sender_base import TIMEOUT_S
 from ._generator import Generator
-from ._rates import SendRate, shown
 from ._result import LoadResult
 from ._samplers import BrokerLatencySampler
+from ._send_rates import SendRate, shown
 from ._targets import Target
 
 LEAD_S = 0.05

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from ._job_streams import Journal
 from ._model import Attest, Claim, Finding, Progress, Segment, ShardConfig, ShardJob, local
+from ._result_collection import Outcome, ShardOutcome, collect
 from ._result_log import ShardLog, fold
-from ._results import Outcome, ShardOutcome, collect
 from ._service import Accuse, ShardWorker
 
 __all__ = [

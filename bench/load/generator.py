@@ -10,7 +10,7 @@ from agentbus import Node
 from agentbus.load import _generator as generator
 from agentbus.load._generator import ScheduledMessage
 from agentbus.load._latency import Seconds
-from agentbus.load._rates import steady
+from agentbus.load._send_rates import steady
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 
 from .settings import Settings, agent_name

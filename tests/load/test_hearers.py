@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.load._subscriber_statistics import SubscriberCounts, SubscriberTracker
+from agentbus.load._event_outcomes import SubscriberCounts, SubscriberTracker
 
 SHARING = [SubscriberCounts("a", "queue", 100, 5, 0, 5), SubscriberCounts("b", "queue", 7)]
 

@@ -17,10 +17,10 @@ from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange
 from ._local_inventory import LocalInventory
+from ._local_store_sync import StoreSync
 from ._machine import ReplicationMachine
 from ._model import Adopt, Effect, InventoryQuery, Item, ReplicaRequest, ReplicaShortage, Report
 from ._protocol import ReplicaProtocol
-from ._store_sync import StoreSync
 
 COPIES_AT_ONCE = 4
 """The number of replicas that are fetched concurrently."""

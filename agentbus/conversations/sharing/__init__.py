@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from ._client import SharedModel
 from ._host import HostedModel
+from ._remote_model import SharedModel
 
 __all__ = ["HostedModel", "SharedModel"]

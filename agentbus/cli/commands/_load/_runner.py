@@ -17,8 +17,8 @@ from rich.console import Console
 from agentbus.load import _report as report
 from agentbus.load._generator import Generator
 from agentbus.load._max_rate_runner import MaxRateResult, MaxRateRunner
-from agentbus.load._rates import SendRate, read_rate
 from agentbus.load._result import LoadResult
+from agentbus.load._send_rates import SendRate, read_rate
 from agentbus.load._test_run import LoadPlan, trial
 from agentbus.load._thresholds import Condition, read_condition, read_limit
 from agentbus.observability._terminal import printable

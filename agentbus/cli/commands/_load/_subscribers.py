@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from agentbus._inspection._discovery import Census, Service
 from agentbus._subjects import matches, placed
 from agentbus.errors import meant
-from agentbus.load._subscriber_statistics import SubscriberCounts
+from agentbus.load._event_outcomes import SubscriberCounts
 
 _HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, durable ([^,]+))?")
 

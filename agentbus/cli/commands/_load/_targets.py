@@ -22,9 +22,9 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
+from agentbus.load._event_outcomes import SubscriberCounts
 from agentbus.load._event_targets import DurableEvents, LiveEvents, StatisticsPoller
 from agentbus.load._generator import ScheduledMessage
-from agentbus.load._subscriber_statistics import SubscriberCounts
 from agentbus.load._targets import JsonRequests, Requests, StreamingRequests, Target
 from agentbus.runtime._node import Node
 
