@@ -74,11 +74,16 @@ class WebhookNotifier:
                 elif len(self._queued) < MAX_QUEUED:
                     self._queued.setdefault(problem.key, problem)
             if not self._facts.settled or self._facts.errors.keys() - {SOURCE}:
-                self._posted = dict.fromkeys(self._posted, now_s)  # Without facts, no problem is known to be over.
-            elif over := [key for key, seen_s in self._posted.items() if now_s - seen_s > OVER_S]:
-                self._posted = {key: self._posted[key] for key in self._posted.keys() - over}
-                self._save()
+                self._posted.update(
+                    dict.fromkeys(self._posted, now_s)
+                )  # Without facts, no problem is known to be over.
+            elif any(now_s - seen_s > OVER_S for seen_s in self._posted.values()):
+                self._forget(now_s - OVER_S)
             await asyncio.sleep(CHECK_S)
+
+    def _forget(self, before_s: float) -> None:
+        self._posted = {key: seen_s for key, seen_s in self._posted.items() if seen_s >= before_s}
+        self._save()
 
     async def _deliver(self) -> None:
         failures = 0
