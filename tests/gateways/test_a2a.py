@@ -18,6 +18,7 @@ from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.gateways import A2aAgent, Gateway
 from agentbus.gateways._a2a_task_manager import KEEP_S, TaskManager
+from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     AnswerReply,
@@ -30,6 +31,7 @@ from agentbus.security.approvals import (
 )
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
+from tests.security.realms.world import World as RealmWorld
 
 State = a2a.TaskState
 APPROVER = KeyPair(b"a" * 32)
@@ -403,3 +405,26 @@ async def test_a2a_agent_reports_a_wrong_key_and_wrong_arguments(world):
         A2aAgent("localhost:8000")
     with pytest.raises(ConfigurationError, match="final newline"):
         A2aAgent(world.base, headers={"Authorization": "Bearer key\n"})
+
+
+async def test_tasks_and_a2a_agent_work_in_a_realm_with_identities(tmp_path):
+    clients = tmp_path / "clients.toml"
+    headers = {"Authorization": f"Bearer {add_client(clients, 'anna', [])}"}
+    gateway = Gateway(["lasting"], port=0, clients=clients)
+    async with AsyncExitStack() as stack:
+        realm = RealmWorld(tmp_path)
+        realm.start()
+        stack.callback(realm.stop)
+        await stack.enter_async_context(realm.enroller())
+        agents = {"lasting": Lasting(), "approvals": Approvals(approvers=[APPROVER.public])}
+        await stack.enter_async_context(realm.node("office", agents))
+        await stack.enter_async_context(realm.node("door", {"gateway": gateway}, names=("gateway", "anna")))
+        url = f"{gateway.url}/a2a/lasting"
+        node = await stack.enter_async_context(realm.node("far", {"partner": A2aAgent(url, headers=headers)}))
+        answer = await node.request(Ask(text="who", session="s"), Part, to="partner", timeout_s=30)
+        assert answer.text.startswith("anna anna/")
+        http = await stack.enter_async_context(httpx.AsyncClient(headers=headers, timeout=30))
+        client = await create_client(url, ClientConfig(httpx_client=http))
+        task_id = await leave_after_first_word(client)
+        assert (await client.cancel_task(a2a.CancelTaskRequest(id=task_id))).status.state == State.TASK_STATE_CANCELED
+        assert (await client.list_tasks(a2a.ListTasksRequest())).total_size == 2
