@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
+import subprocess
+import sys
 import time
 from contextlib import asynccontextmanager
 
@@ -26,12 +28,13 @@ from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
 from agentbus.observability._counters import Backlog
 from agentbus.security import Identity
+from agentbus.security.approvals import Approvals
 from agentbus.security.realm._permissions import Layout
 from tests.cli.commands import end, line, running
 from tests.nats_server import NatsServer
 from tests.waiting import until
 
-from .shop import Stock, fail, troubled_shop
+from .shop import Cashier, Refund, Stock, fail, troubled_shop
 
 
 @pytest.fixture
@@ -92,7 +95,7 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
             found = problems(await view(page, "problems", lambda v: kinds <= {p["kind"] for p in v["problems"]}))
             assert found["given_up/back-1/labels"]["error"] == "OSError: the printer is offline"
             assert found["retried/parcels"]["error"] == "ConnectionError: the carrier's server does not answer"
-            assert [key for key in found if key.startswith("vanished")] == ["vanished/back-2"]
+            await view(page, "problems", lambda v: [k for k in problems(v) if "vanished" in k] == ["vanished/back-2"])
 
             await fail(shop.client, "a new text")
             stock = "failure/stock/reserve"
@@ -242,6 +245,18 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
                     await view(page, "problems", lambda v: any(role in p["error"] for p in v["problems"]))  # noqa: B023
                     answer = (await page.get("/api/problems")).json()
                     assert (answer["controls"], bool(answer["notices"])) == (controls, role == "observer")
+        anna = Identity.load(realm.identity("anna", ["refunds"], role="approver"))
+        desk = Identity.load(realm.identity("desk", ["cashier", "approvals"]))
+        signer = anna.credentials.pair, anna.credentials.enrolment
+        async with (
+            Node(identity=desk, agents=[Cashier(), Approvals(issuers=desk.issuers)]) as node,
+            opened(tmp_path, identity=anna, signer=signer) as page,
+        ):
+            refund = asyncio.create_task(node.request(Refund(cents=5), Refund, to="cashier", timeout_s=60))
+            (call,) = (await view(page, "approvals", lambda v: v["calls"]))["calls"]
+            assert (await page.get("/api/problems")).json()["controls"] == ["approve", "refuse"]
+            assert (await act(page, "approve", id=call["id"], sha256=call["sha256"])).is_success
+            assert (await refund).cents == 5
 
 
 async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_path, server, monkeypatch):
@@ -258,6 +273,28 @@ async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_
         assert (facts["agents"], facts["problems"], answer["connected"]) == (1, [], False)
         assert answer["age_s"] > 0
         assert (await end(process, signal.SIGTERM)).status == 0
+
+
+def test_the_dashboard_needs_only_the_extra_web(url, tmp_path):
+    program = f"""
+import asyncio, pathlib, sys
+sys.modules.update(dict.fromkeys(["nacl", "nkeys", "pydantic", "numpy", "prometheus_client", "opentelemetry"]))
+from argparse import Namespace
+from agentbus import Node
+from agentbus.cli.commands._dashboard import _approval_options
+from agentbus.monitoring._dashboard import Dashboard
+
+async def main():
+    options = _approval_options(Namespace(key=None))
+    async with Node({url!r}) as node, Dashboard(node, folder=pathlib.Path({str(tmp_path)!r}), **options) as dashboard:
+        await dashboard.facts.watch()
+        print(*(await dashboard.views.render("problems", {{}}))["notices"])
+
+asyncio.run(main())
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    assert "[security]" in done.stdout, done.stderr
+    assert "[models]" in done.stdout
 
 
 @pytest.mark.parametrize(

@@ -190,7 +190,7 @@ async def test_the_healing_demo_shows_a_fault_from_detection_to_healing():
         if "SCREENSHOTS" in os.environ
         else ["--agents", "4", "--fault", "kill"]
     )
-    command = [sys.executable, "-m", "agentbus", "demo", "heal", "--dashboard", "--json", *size]
+    command = [sys.executable, "-m", "agentbus", "demo", "heal", "--dashboard", "--secure", "--json", *size]
     async with browser_page() as page:
         demo = await asyncio.create_subprocess_exec(*command, stdout=-1, stderr=-1)
         try:
