@@ -243,7 +243,8 @@ class Node(Speaker):
         self.content_door = connection.content_door
         decisions = self.bus.shared(JobRecords).decisions
         setattr(self.bus, "decisions", decisions)  # noqa: B010 - programs look for it there
-        self._presence.open(self._transport, decisions, inboxes_only=self._identity is not None)
+        if getattr(self._identity, "hears_discovery", True):
+            self._presence.open(self._transport, decisions, inboxes_only=self._identity is not None)
         self._presence.explain(self.bus.causes)
 
     async def stop(self) -> None:

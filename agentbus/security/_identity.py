@@ -119,6 +119,11 @@ class Identity:
         """Whether the node's role may subscribe to the requests for all agents."""
         return self.credentials.enrolled.role in ANSWERERS
 
+    @property
+    def hears_discovery(self) -> bool:
+        """Whether the node's role may subscribe to discovery queries. An approver's node hosts no agents."""
+        return self.credentials.enrolled.role != "approver"
+
     def issuers(self) -> Issuers:
         """Return the realm's current issuers.
 

@@ -186,11 +186,11 @@ async def show_hostile_text(page, shop):
 @pytest.mark.timeout(600)
 async def test_the_healing_demo_shows_a_fault_from_detection_to_healing():
     size = (
-        ["--agents", "8", "--fault", "lie,broker,kill"]
+        ["--agents", "8", "--fault", "lie,kill"]
         if "SCREENSHOTS" in os.environ
-        else ["--agents", "4", "--fault", "kill"]
+        else ["--secure", "--agents", "4", "--fault", "kill"]
     )
-    command = [sys.executable, "-m", "agentbus", "demo", "heal", "--dashboard", "--secure", "--json", *size]
+    command = [sys.executable, "-m", "agentbus", "demo", "heal", "--dashboard", "--json", *size]
     async with browser_page() as page:
         demo = await asyncio.create_subprocess_exec(*command, stdout=-1, stderr=-1)
         try:

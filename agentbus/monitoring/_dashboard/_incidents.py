@@ -18,8 +18,8 @@ Stage = Literal["injected", "detected", "agreed", "healing", "healed"]
 
 MERGE_S = 20.0
 """Equal reports within this time are one step."""
-SUSPICION_S = 15.0
-"""A suspicion that is not confirmed in this time was refuted. No event reports a refutation."""
+SUSPICION_S = 3.0
+"""A suspicion is removed if its node answers this much later. No event reports a refutation."""
 SHOWN_S = 900.0
 """How long a node's steps are shown after the last of them."""
 BACK_S = 5.0
@@ -68,7 +68,7 @@ class Incidents:
     def on_peer(self, event: PeerEvent, by: str, at_s: float) -> None:
         known = self.nodes.get(event.node)
         if event.kind == faults.PEER_EVENT_KIND_SUSPECTED:
-            self.step(event.node, "detected", "no answer to probes", by, at_s, event.epoch)
+            self.step(event.node, "detected", "silent", by, at_s, event.epoch)
         elif event.kind == faults.PEER_EVENT_KIND_FAILED:
             self.on_fault(Fault(kind=faults.FAILED, node=event.node, epoch=event.epoch, reason=event.reason), by, at_s)
         elif known is None or event.kind == faults.PEER_EVENT_KIND_LEFT:
@@ -108,7 +108,9 @@ class Incidents:
     def step(self, node: str, stage: Stage, text: str, by: str, at_s: float, epoch: int = 0) -> Incident | None:
         """Add a report. Return the node's incident if the report is new and concerns its current run."""
         incident, text = self.nodes.get(node) or Incident(), text[:200]
-        for step in incident.steps:
+        for step in reversed(incident.steps):
+            if step.stage == "injected":
+                break  # Earlier steps belong to an earlier fault.
             if (step.stage, step.text, step.epoch) == (stage, text, epoch) and abs(at_s - step.at_s) < MERGE_S:
                 if len(step.by) < MAX_NODES:
                     step.by.add(by)
@@ -133,5 +135,8 @@ class Incidents:
                 self.step(node, "healed", "runs again after a restart", "", now_s, epoch)
             elif epoch and incident.open and incident.kind == faults.FAILED and quiet_s > BACK_S:
                 self.step(node, "healed", "answers again", "", now_s, epoch)
-            elif epoch and incident.stage == "detected" and quiet_s > SUSPICION_S:
-                self.step(node, "healed", "the suspicion was refuted", "", now_s, epoch)
+            elif epoch and not incident.open and incident.steps[-1].stage == "detected" and quiet_s > SUSPICION_S:
+                incident.steps.pop()
+                incident.stage = "injected" if incident.steps and incident.steps[-1].stage == "injected" else "healed"
+                if not incident.steps:
+                    del self.nodes[node]
