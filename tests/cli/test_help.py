@@ -65,7 +65,7 @@ def test_the_overview_lists_every_command(capsys: pytest.CaptureFixture[str]) ->
     assert main(["--help"]) == 0
     told = capsys.readouterr().out
     for name, summary in COMMANDS.items():
-        assert f"  {name:<8} {summary}\n" in told
+        assert f"  {name:<9} {summary}\n" in told
 
 
 @pytest.mark.parametrize("name", COMMANDS)
