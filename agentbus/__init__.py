@@ -20,17 +20,17 @@ from __future__ import annotations
 TYPE_CHECKING = False  # importing `typing` would double the import time of `--help`
 if TYPE_CHECKING:
     from .agents._agent import Agent
+    from .agents._agent_description import AgentDescription, BehaviorDescription
     from .agents._behavior_specs import Backoff, Endpoint
     from .agents._bidding_policies import competitive, cooperative, hybrid
-    from .agents._context import Context, Delivery
     from .agents._decorators import every, lifespan, on, on_start, on_stop, rpc
-    from .agents._descriptions import AgentDescription, BehaviorDescription
+    from .agents._handler_context import Context, Delivery
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
     from .bidding._award_rules import lowest_bid, second_price
+    from .declared._annotation_to_protobuf import Time, field
     from .declared._dict_conversion import from_dict, to_dict
-    from .declared._message import Message
-    from .declared._type_mapping import Time, field
+    from .declared._message_base_class import Message
     from .errors import (
         AgentBusError,
         AllFailed,
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from .messaging._gather_call import Replies, Reply
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
-    from .runtime._run import run
+    from .runtime._run_entry_point import run
     from .transports._stream_specs import StreamLimits
 
 __all__ = [
@@ -118,15 +118,15 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.agents._agent": ("Agent",),
             "agentbus.agents._behavior_specs": ("Backoff", "Endpoint"),
             "agentbus.agents._bidding_policies": ("competitive", "cooperative", "hybrid"),
-            "agentbus.agents._context": ("Context", "Delivery"),
+            "agentbus.agents._handler_context": ("Context", "Delivery"),
             "agentbus.agents._decorators": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
-            "agentbus.agents._descriptions": ("AgentDescription", "BehaviorDescription"),
+            "agentbus.agents._agent_description": ("AgentDescription", "BehaviorDescription"),
             "agentbus.agents._streamed_replies": ("Answer", "Answers"),
             "agentbus.agents._supervision": ("Supervision",),
             "agentbus.bidding._award_rules": ("lowest_bid", "second_price"),
-            "agentbus.declared._type_mapping": ("Time", "field"),
+            "agentbus.declared._annotation_to_protobuf": ("Time", "field"),
             "agentbus.declared._dict_conversion": ("from_dict", "to_dict"),
-            "agentbus.declared._message": ("Message",),
+            "agentbus.declared._message_base_class": ("Message",),
             "agentbus.errors": (
                 "AgentBusError",
                 "AllFailed",
@@ -142,7 +142,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.messaging._gather_call": ("Replies", "Reply"),
             "agentbus.peers": ("Peer", "PeerId", "PeerView"),
             "agentbus.runtime._node": ("Node",),
-            "agentbus.runtime._run": ("run",),
+            "agentbus.runtime._run_entry_point": ("run",),
             "agentbus.transports._stream_specs": ("StreamLimits",),
         },
     )

@@ -21,13 +21,13 @@ _EXPORTS = {
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.monitoring._tracing": ("spans",),
-    "agentbus.storage.leases._locks": ("RealmLocks",),
-    "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow", "turn_state"),
+    "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
+    "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
-    "agentbus.agents._context": ("Context",),
+    "agentbus.agents._handler_context": ("Context",),
     "agentbus.agents._middleware": ("Middleware",),
     # Annotations of pure modules, which must not import randomness or logging.
     "random": ("Random",),
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger as FilteringBoundLogger
 
     from .agents._bidding_policies import Strategy as Strategy
-    from .agents._context import Context as Context
+    from .agents._handler_context import Context as Context
     from .agents._middleware import Middleware as Middleware
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
@@ -48,11 +48,11 @@ if TYPE_CHECKING:
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
     from .monitoring._tracing import spans as spans
-    from .storage.leases._locks import RealmLocks as RealmLocks
-    from .storage.turns._client import DurableRpc as DurableRpc
-    from .storage.turns._client import cancel as cancel
-    from .storage.turns._client import follow as follow
-    from .storage.turns._client import turn_state as turn_state
+    from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
+    from .storage.turns._entry_points import DurableRpc as DurableRpc
+    from .storage.turns._entry_points import cancel as cancel
+    from .storage.turns._entry_points import follow as follow
+    from .storage.turns._entry_points import turn_state as turn_state
     from .storage.turns._model import TurnState as TurnState
     from .storage.turns._resumable_reply import read_on as read_on
 else:

@@ -16,7 +16,7 @@ from agentbus import Agent, AgentBusError, Context, Node, on, rpc
 from agentbus.errors import Refused
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, encode_frame, full_name
 from agentbus.security import Guard, KeyPair, signed_enrolment
-from agentbus.security._signed_frames import packed, parsed, signable
+from agentbus.security._signed_frame_format import packed, parsed, signable
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
 from examples.bench.v1.bench_pb2 import Answer, Question, Sample

@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.embedded._guardian_launcher import find_server
 
 START_S = 60.0

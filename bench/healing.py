@@ -29,10 +29,10 @@ from rich.table import Table
 from agentbus.demos._child_processes import MemberFailed
 from agentbus.demos._runner import SilentScreen, Stalled
 from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
-from agentbus.demos.selfhealing._plan import HealingPlan, Lie
+from agentbus.demos.selfhealing._run_result import HealingResult
+from agentbus.demos.selfhealing._run_settings import HealingPlan, Lie
 from agentbus.demos.selfhealing._runner import perform
-from agentbus.demos.selfhealing._summary import HealingResult
-from agentbus.demos.shuttle._telemetry import load
+from agentbus.demos.shuttle._dataset_loading import load
 from agentbus.observability._log_setup import configure
 
 from . import machine

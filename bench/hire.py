@@ -26,7 +26,7 @@ from random import Random
 from statistics import mean, median
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, Refused, on_start, rpc
-from agentbus.agents._requests import Speaker
+from agentbus.agents._request_and_gather import Speaker
 from agentbus.hire import EscrowPayments, Payment, Tab, TabTerms, hire, listings, priced, run_wasm
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.observability._log_setup import configure

@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 
 from agentbus import Node
-from agentbus.demos.learn import _digits as digits
+from agentbus.demos.learn import _digits_dataset as digits
 from agentbus.learning import Federation, mean, multi_krum
 from agentbus.learning._aggregation_rules import AggregationRule
 

@@ -49,8 +49,8 @@ from agentbus.ledger import (
 )
 from agentbus.ledger._codec import write_record
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
+from agentbus.ledger._merkle_tiles import encode_bundle
 from agentbus.ledger._signed_checkpoints import cosign
-from agentbus.ledger._tiles import encode_bundle
 from agentbus.observability._log_setup import configure
 
 from . import machine

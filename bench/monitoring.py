@@ -21,7 +21,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus.monitoring import Monitor, spans
-from agentbus.runtime._run import on_best_loop
+from agentbus.runtime._run_entry_point import on_best_loop
 
 from .broker import broker
 

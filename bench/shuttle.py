@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from agentbus.aggregation import Absolute, AggregationConfig, Rounds, Summary
-from agentbus.demos.shuttle._telemetry import load
+from agentbus.demos.shuttle._dataset_loading import load
 from agentbus.detection.detectors import HalfSpaceTrees
 
 AGENTS = 12

@@ -14,7 +14,7 @@ import sys
 import time
 from pathlib import Path
 
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 
 START_S = 60.0
 

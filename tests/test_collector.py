@@ -9,7 +9,7 @@ import sys
 
 from agentbus import Node
 from agentbus.collector import short_pauses
-from agentbus.runtime._run import host
+from agentbus.runtime._run_entry_point import host
 
 
 def test_garbage_in_cycles_takes_bounded_memory() -> None:

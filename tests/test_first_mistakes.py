@@ -21,7 +21,7 @@ from google.protobuf.wrappers_pb2 import Int32Value, StringValue
 import agentbus
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.cli._types._json_mapping import example
-from agentbus.cli._types._registry import KnownTypes
+from agentbus.cli._types._message_type_registry import KnownTypes
 from agentbus.errors import HandlerFailed
 from agentbus.wire.v1 import blackboard_pb2, escrow_pb2
 from tests.cli.commands import agentbus as command

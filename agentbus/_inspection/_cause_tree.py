@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from agentbus.bidding._codec import AWARD
-from agentbus.messaging._cause_history import LEFT_TYPE, SentAnswer, SentMessage, place_of
+from agentbus.messaging._causality_log import LEFT_TYPE, SentAnswer, SentMessage, place_of
 from agentbus.messaging._serialization import sender_of
 
 from ._chain_search import Chain
@@ -152,7 +152,7 @@ def _sentence(message: SentMessage, realm: str) -> str:
         case "ev" | "log":
             said = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
             said += f" to {topic}" if topic else ""
-        case "does":  # This is an activity, not a message. See `agentbus.conversations._activity_records`.
+        case "does":  # This is an activity, not a message. See `agentbus.conversations._call_recording`.
             said = f"{sender} {place}"
         case _:
             said = f"{sender} sends {message.type}"

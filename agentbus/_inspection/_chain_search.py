@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from agentbus.messaging._cause_history import SentAnswer, SentMessage, place_of
-from agentbus.runtime._cause_queries import question_about, questions_for_answers, read
+from agentbus.messaging._causality_log import SentAnswer, SentMessage, place_of
+from agentbus.runtime._causality_queries import question_about, questions_for_answers, read
 
 
 class Chain:

@@ -11,7 +11,7 @@ from ..errors import SchemaMismatch
 from ..healing._codec import HealingAction
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import PLAIN, SEALED, decode_frame, full_name
-from ..runtime._identity_protocol import NodeIdentity
+from ..runtime._node_identity_interface import NodeIdentity
 from ..transports._interface import StreamLimits, Transport
 
 M = TypeVar("M", bound=Message)

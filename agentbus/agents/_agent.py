@@ -10,9 +10,9 @@ import re
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from ..errors import AgentNotFound, DefinitionError
+from ._behavior_collection import bring, specs_of, unwrap
 from ._behavior_specs import Behaviors, PolicySpec
 from ._bidding_policies import PolicyState
-from ._registration import bring, specs_of, unwrap
 from ._supervision import Supervision
 
 _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")

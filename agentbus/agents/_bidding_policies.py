@@ -31,10 +31,10 @@ from .. import _upward as upward
 from ..bidding._contract_net import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
 from ..limits import Rate
+from ._behavior_collection import Answer, Rpc
 from ._behavior_specs import MAILBOX, PolicySpec, RpcSpec
 from ._decorator_validation import written
 from ._decorators import rpc
-from ._registration import Answer, Rpc
 
 A = TypeVar("A")
 Q = TypeVar("Q", bound=Message)

@@ -14,8 +14,8 @@ from .._validation import is_time
 from ..approvals import TWO_OF, names_of, two_of
 from ..errors import DefinitionError, SubjectError
 from ..messaging._serialization import instead, is_message_type
+from ._behavior_collection import Rpc
 from ._behavior_specs import UNREAD_S
-from ._registration import Rpc
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -1,7 +1,7 @@
 """The decorators that mark the behaviors of an agent. No I/O.
 
-A decorator validates its method and attaches a spec to it (see `_behavior_specs` and `_registration`). It does not
-change or start anything. A mistake raises `DefinitionError` when the user's module is imported.
+A decorator validates its method and attaches a spec to it (see `_behavior_specs` and `_behavior_collection`). It does
+not change or start anything. A mistake raises `DefinitionError` when the user's module is imported.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from .. import _upward as upward
 from .._subjects import ALL, check_topic
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
+from ._behavior_collection import MARK, Answer, Rpc, add, specs_of
 from ._behavior_specs import (
     AT_ONCE,
     LONGEST_PAUSE_S,
@@ -49,7 +50,6 @@ from ._decorator_validation import (
     check_unsigned,
     written,
 )
-from ._registration import MARK, Answer, Rpc, add, specs_of
 
 __all__ = ["Answer", "Hear", "Rpc", "Tick", "every", "lifespan", "on", "on_start", "on_stop", "rpc", "specs_of"]
 

@@ -19,9 +19,9 @@ from .._backoff import backoff_s
 from .._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..messaging._serialization import full_name
+from ._agent_and_node_views import AgentView
 from ._behavior_specs import OnSpec, RpcSpec
-from ._context import Context
-from ._host_protocols import AgentView
+from ._handler_context import Context
 
 Handler = Callable[[Any, Context], Awaitable[Message | None]]
 """The type of every handler. It takes a message and its context, and returns a reply or None."""

@@ -23,9 +23,9 @@ from ..messaging._batching import MESSAGE_BYTES
 from ..messaging._port_durable_events import DurableEventWriter
 from ..messaging._serialization import full_name, serialize
 from ..transports._interface import Stored
-from ._call_validation import check_recipient
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._sender_base import Sender, check_time_left
+from ._send_argument_validation import check_recipient
+from ._send_methods_base import Sender, check_time_left
 
 P = TypeVar("P", bound=Callable[..., Coroutine[Any, Any, Any]])
 _DURABLE = {"durable": True}

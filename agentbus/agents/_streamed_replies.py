@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, Self, Type
 from google.protobuf.message import Message
 
 from ..approvals import AwaitedApproval
-from ..bidding._contracts import Deal
+from ..bidding._awarded_jobs import Deal
 from ..errors import AgentBusError, Closed, DefinitionError, SchemaMismatch
-from ..messaging._large_receive import read_large
-from ..messaging._port import Port
+from ..messaging._large_message_receiver import read_large
+from ..messaging._reply_stream_reader import ChunkQueue, ResponderStream, StreamingCall
 from ..messaging._request_call import parse_reply
+from ..messaging._sending_port import Port
 from ..messaging._serialization import LARGE_TYPE, MessageId, full_name
-from ..messaging._stream_reader import ChunkQueue, ResponderStream, StreamingCall
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._sender_base import explain_deadline
+from ._send_methods_base import explain_deadline
 
 R = TypeVar("R", bound=Message)
 

@@ -9,13 +9,13 @@ from typing import Any, TypeVar, overload
 from google.protobuf.message import Message
 
 from ..bidding._award_rules import AwardRule
-from ..bidding._contracts import Deal
+from ..bidding._awarded_jobs import Deal
 from ..errors import ConfigurationError
+from ..messaging._reply_stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall
 from ..messaging._serialization import full_name
-from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall
 from ._behavior_specs import Endpoint
-from ._call_validation import check_terms, limits_of, names_of, pair_of, route_to
 from ._delegation import DelegationMixin
+from ._send_argument_validation import check_terms, limits_of, names_of, pair_of, route_to
 from ._streamed_replies import Answer, Answers
 
 Q = TypeVar("Q", bound=Message)

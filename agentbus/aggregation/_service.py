@@ -6,8 +6,8 @@ import asyncio
 from typing import ClassVar
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ._codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate

@@ -19,11 +19,12 @@ from google.protobuf.message import DecodeError, Message
 from .._subjects import check_name
 from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
-from ..messaging._call_registry import RequestCall, parse_reply
-from ..messaging._port import Port
+from ..messaging._pending_calls import RequestCall, parse_reply
 from ..messaging._port_requests import TIMED
+from ..messaging._reply_stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
+from ..messaging._sending_port import Port
 from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name, serialize
-from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
+from ._awarded_jobs import Deal, Winner
 from ._codec import (
     CANCELLATION,
     PROPOSAL,
@@ -56,7 +57,6 @@ from ._contract_net import (
     Withdrawn,
     invalid,
 )
-from ._contracts import Deal, Winner
 from ._decision_history import JobKey, job_id
 from ._job_records import LOOK_S, WINDOW_S, JobRecords, KnownBidders
 

@@ -1,5 +1,5 @@
 # A released path, for type checkers. At run time, agentbus._moved serves it.
-from ._contracts import *  # noqa: F403
-from ._contracts import ActiveContract as ActiveContract
+from ._awarded_jobs import *  # noqa: F403
+from ._awarded_jobs import ActiveContract as ActiveContract
 
 Engagement = ActiveContract

@@ -13,7 +13,7 @@ from ._config import BlackboardConfig, lan, local, wan
 from ._crdt import Board, Note, Stamp, Tally, Value
 from ._machine import Gossip
 from ._model import Status
-from ._policy_access import Seat, Watch
+from ._policy_board_access import Seat, Watch
 from ._service import Blackboard
 
 __all__ = [

@@ -8,8 +8,8 @@ from dataclasses import replace
 from typing import ClassVar, cast
 
 from ..agents._agent import Agent, present
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ..messaging._serialization import full_name
@@ -18,7 +18,7 @@ from ._config import BlackboardConfig, lan
 from ._crdt import Board
 from ._machine import Gossip
 from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
-from ._policy_access import Seat, Watch
+from ._policy_board_access import Seat, Watch
 
 PATIENCE_S = 0.1
 """The longest wait in a tick, in seconds, which also limits how long stopping the agent takes."""

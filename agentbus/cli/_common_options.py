@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from math import inf
 from typing import Any, NamedTuple, cast
 
-from agentbus.observability._terminal import listed_name, shell_command
+from agentbus.observability._terminal_escaping import listed_name, shell_command
 
 from ._error_output import UsageError
 from ._output import line, record
@@ -61,7 +61,7 @@ def settle(arguments: Namespace) -> None:
     arguments.realm = arguments.realm or arguments.default_realm
     if not file:
         return
-    from agentbus.security._identity import Identity
+    from agentbus.security._node_credential_rotation import Identity
 
     identity = Identity.load(file)
     if given["realm"] not in (None, identity.realm):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from agentbus.errors import AgentBusError, ConfigurationError
-from agentbus.observability._terminal import json_text, printable, printable_lines
+from agentbus.observability._terminal_escaping import json_text, printable, printable_lines
 
 
 class UsageError(ConfigurationError):

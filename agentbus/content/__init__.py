@@ -7,9 +7,9 @@ share one store.
 from __future__ import annotations
 
 from ..wire.v1.content_pb2 import Blob
+from ._file_reader import Reader
 from ._folder_listing import Entry
-from ._reader import Reader
-from ._service import Content
+from ._public_api import Content
 from .store import Verification
 
 __all__ = ["Blob", "Content", "Entry", "Reader", "Verification"]

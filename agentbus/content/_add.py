@@ -15,13 +15,13 @@ from typing import IO, Self, TypeVar
 
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound
 from ._cid import RAW, Buffer, Cid
-from ._dag import DagLink, links
+from ._dag_pb import DagLink, links
 from ._encrypted_files import KEY_BYTES, SealedBuilder, Sealer
 from ._file_dag import FileBuilder
 from ._file_hashing import add_folder, add_path, check_unchanged, file_status
-from ._group_encryption import Hosted, sealer_for
-from ._links import Selection
-from ._settings import REPLICATED
+from ._group_key_handling import Hosted, sealer_for
+from ._store_location_and_limit import REPLICATED
+from ._symlinks import Selection
 from .store import BlockStore, Tree
 
 Result = TypeVar("Result")

@@ -20,7 +20,7 @@ from ..errors import ContentInvalid
 Buffer = bytes | bytearray | memoryview
 
 RAW, DAG_PB = 0x55, 0x70
-"""The codecs for a raw piece of a file and for a node with links (see `_dag`)."""
+"""The codecs for a raw piece of a file and for a node with links (see `_dag_pb`)."""
 MAX_BLOCK = 4 << 20
 """The maximum block size in bytes. IPFS blocks have at most 2 MiB. Larger blocks are refused before allocation."""
 

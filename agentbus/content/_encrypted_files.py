@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import ContentInvalid
 from ._cid import Buffer, Cid
-from ._dag import DagLink, DagNode, NodeKind
+from ._dag_pb import DagLink, DagNode, NodeKind
 from ._file_dag import CHUNK, FileBuilder, FileWalk, Write, write_node
 
 if TYPE_CHECKING:

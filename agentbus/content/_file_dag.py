@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ..errors import ContentInvalid
 from ._cid import DAG_PB, RAW, Buffer, Cid, cid_of
-from ._dag import DagLink, DagNode, NodeKind, encode_node, read_node
+from ._dag_pb import DagLink, DagNode, NodeKind, encode_node, read_node
 
 CHUNK = 1 << 20
 """The size of a piece in bytes. The last piece may be smaller."""

@@ -19,12 +19,12 @@ from ..errors import ContentFailed, ContentInvalid
 from ._cid import RAW, Cid, cid_of
 from ._file_dag import CHUNK, FileBuilder, Write, ignore
 from ._folder_scan import FolderScan
-from ._links import Selection
+from ._symlinks import Selection
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from ._dag import DagLink
+    from ._dag_pb import DagLink
 
     Progress = Callable[[int], None]
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from ..errors import ContentInvalid
 from ._cid import Buffer, Cid, shown
-from ._dag import DagLink, DagNode, NodeKind, encode_link, name_bytes, read_node
+from ._dag_pb import DagLink, DagNode, NodeKind, encode_link, name_bytes, read_node
 from ._file_dag import Write, write_node
 
 SPLIT = 256 << 10

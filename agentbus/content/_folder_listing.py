@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from ..errors import ContentNotFound
-from ..observability._terminal import shell_word
+from ..observability._terminal_escaping import shell_word
 from ._cid import RAW, Cid
-from ._dag import DagLink, NodeKind, read_node
+from ._dag_pb import DagLink, NodeKind, read_node
 from ._folder_dag import FolderWalk
 
 Block = Callable[[Cid], Awaitable[bytes]]

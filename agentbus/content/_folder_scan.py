@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..errors import ContentInvalid
-from ._dag import DagLink
+from ._dag_pb import DagLink
 from ._file_dag import Write
 from ._folder_dag import build_folder, build_symlink
-from ._links import Selection, inside_target, is_cached_file
+from ._symlinks import Selection, inside_target, is_cached_file
 
 HIDDEN_NAMED = 10
 """Hidden entries that the warning names. The others are counted."""

@@ -13,13 +13,13 @@ from contextlib import suppress
 
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnected
 from ..messaging._durable_streams import DurableStreams
-from ..messaging._port import Port
+from ..messaging._sending_port import Port
 from ..messaging._serialization import LargeMessage
 from ._add import Addition, add
-from ._backend import ContentBackend
 from ._cid import Cid
-from ._durable_payloads import DurablePayloadStore
 from ._file_dag import FileWalk
+from ._large_durable_events import DurablePayloadStore
+from ._node_backend import ContentBackend
 from .store import BlockStore, Tree
 from .transfer._codec import ProviderRecord
 

@@ -25,10 +25,10 @@ try:
 except ModuleNotFoundError:
     raise ConfigurationError("conversations need pydantic: pip install 'agentbus-network[models]'") from None
 
-from ._chat_values import Call, Said, Usage
-from ._codec import Ask, Attachment, Part
+from ._chat_types import Call, Said, Usage
 from ._model_agent import Model
 from ._remote_errors import AnswerInvalid
+from ._wire_messages import Ask, Attachment, Part
 from .budgets import Budget, BudgetWarning, declare
 from .hosting import Hosted, langchain_tools
 from .models._scripted_server import Fault, ScriptedServer

@@ -6,9 +6,9 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
-from ._chat_values import (
+from ._chat_types import (
     AROUND,
     AnswerPiece,
     AnswerProgress,
@@ -22,7 +22,7 @@ from ._chat_values import (
     request_size,
 )
 from .budgets import Budget, Price, reserve
-from .models._dialect import LONGEST
+from .models._server_dialects import LONGEST
 
 TOKEN_BYTES = 3
 """Bytes per token in the estimate for a stopped answer. English has about four, so the estimate is on the high side."""

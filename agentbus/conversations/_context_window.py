@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 
 from ..errors import AnswerCutOff, ModelRefused
-from ._chat_values import (
+from ._chat_types import (
     AnswerPiece,
     AnswerProgress,
     Call,
@@ -32,11 +32,11 @@ from ._chat_values import (
     size_of,
 )
 from ._durable_steps import TurnHistory
-from ._request_repair import repaired, unanswered, unread, withholding
-from .models._overflow import overflow_of
+from ._history_repair import repaired, unanswered, unread, withholding
+from .models._context_overflow_errors import overflow_of
 from .sessions import Session, SessionFull
-from .sessions._attachments import without_images
-from .sessions._history_editing import oldest
+from .sessions._history_trimming import oldest
+from .sessions._image_attachments import without_images
 from .sessions._session import ASKED
 
 SUMMARIZE = (

@@ -10,28 +10,17 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Any
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
 from ..storage.turns import step_in_pieces
-from ..storage.turns._context import TurnContext
 from ..storage.turns._journal_store import JournalStore
-from ._chat_values import (
-    AnswerPiece,
-    AnswerProgress,
-    Call,
-    Extra,
-    Provider,
-    Said,
-    ToolDefinition,
-    Usage,
-    bytes_of,
-    head,
-)
+from ..storage.turns._replaying_context import TurnContext
+from ._chat_types import AnswerPiece, AnswerProgress, Call, Extra, Provider, Said, ToolDefinition, Usage, bytes_of, head
+from ._history_repair import withholding
 from ._remote_errors import KINDS, own_errors
-from ._request_repair import withholding
-from .models._extras import without_reasoning
+from .models._unknown_response_fields import without_reasoning
 from .sessions import Session
-from .sessions._history_editing import joined
+from .sessions._history_trimming import joined
 from .tools import Toolbox
 
 AGAIN = ["again"]

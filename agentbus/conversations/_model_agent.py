@@ -13,21 +13,21 @@ from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
 from .._subjects import check_name
 from .._validation import shown
-from ..agents._context import Context
 from ..agents._decorators import on_start
+from ..agents._handler_context import Context
 from ..errors import DefinitionError
 from ..messaging._serialization import clip
 from . import models
-from ._activity_records import ActivityRecorder, MeteredProvider
 from ._budgeted_calls import BudgetedProvider, OwnBudgetContext
-from ._chat_values import DEFAULTS, AnswerPiece, Options, Provider, Said, ToolDefinition
-from ._codec import Attachment, Part
+from ._call_recording import ActivityRecorder, MeteredProvider
+from ._chat_types import DEFAULTS, AnswerPiece, Options, Provider, Said, ToolDefinition
 from ._context_window import ContextWindow
 from ._remote_errors import AnswerInvalid
 from ._tool_loop import ToolLoop, TurnModels
+from ._wire_messages import Attachment, Part
 from .budgets import Budget, Price
 from .models._declaration import OpenModel, OpenModels, check_settings
-from .models._dialect import LONGEST
+from .models._server_dialects import LONGEST
 from .sessions import Session
 from .sharing import HostedModel, SharedModel
 from .tools._argument_schema import readable

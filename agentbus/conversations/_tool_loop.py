@@ -13,16 +13,16 @@ from weakref import ref
 from ..approvals import question_of
 from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
-from ._chat_values import AnswerPiece, Call, Extra, Provider, Said, Usage, shared
-from ._codec import Attachment, Part
+from ._chat_types import AnswerPiece, Call, Extra, Provider, Said, Usage, shared
 from ._context_window import SUMMARIZE, ContextFitter, ContextWindow, summary
 from ._durable_steps import TurnHistory, answered, called, goes_on, step_room
+from ._history_repair import NO_ANSWER
 from ._remote_errors import own_errors
-from ._request_repair import NO_ANSWER
+from ._wire_messages import Attachment, Part
 from .sessions import Session, SessionFull
-from .sessions._history_editing import NO_RESULT
+from .sessions._history_trimming import NO_RESULT
 from .tools import Toolbox, toolbox
-from .tools._approvals import lasting, together
+from .tools._tool_call_approval import lasting, together
 from .tools._toolbox import Given
 
 __all__ = ["ROUNDS", "SUMMARIZE", "TurnModels", "ToolLoop", "talk"]

@@ -5,7 +5,7 @@
 * `Time` is the type of a timestamp field.
 """
 
-from ._message import Message
-from ._type_mapping import Time, field
+from ._annotation_to_protobuf import Time, field
+from ._message_base_class import Message
 
 __all__ = ["Message", "Time", "field"]

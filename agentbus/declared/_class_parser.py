@@ -14,7 +14,15 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 from google.protobuf.message import Message
 
 from ..errors import DefinitionError
-from ._type_mapping import MESSAGE, MISSING, AnnotationResolver, FieldOptions, FieldType, ValueType, unknown_name
+from ._annotation_to_protobuf import (
+    MESSAGE,
+    MISSING,
+    AnnotationResolver,
+    FieldOptions,
+    FieldType,
+    ValueType,
+    unknown_name,
+)
 
 FIRST, LAST = 2_048, 262_143
 """The range of derived numbers, in which every tag takes three bytes."""

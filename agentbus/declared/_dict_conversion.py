@@ -21,8 +21,8 @@ from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import FloatValue
 
 from ..errors import DefinitionError, SchemaMismatch, meant
-from ._descriptors import OWN_JSON_FORM, TIMESTAMP, is_repeated, is_wrapper, map_fields
-from ._scalars import as_string, map_key, scalar, timestamp, unexpected
+from ._descriptor_compatibility import OWN_JSON_FORM, TIMESTAMP, is_repeated, is_wrapper, map_fields
+from ._scalar_conversion import as_string, map_key, scalar, timestamp, unexpected
 
 _EXACT = 2**53
 """Every integer up to this size is a float."""

@@ -15,8 +15,8 @@ from typing import Any, cast
 from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
-from ._scalars import timestamp
-from ._type_mapping import TIMESTAMP, FieldType
+from ._annotation_to_protobuf import TIMESTAMP, FieldType
+from ._scalar_conversion import timestamp
 
 _BASE: Any = DescriptorProto.__mro__[1]
 """The base class that implements field access for all messages."""

@@ -16,11 +16,11 @@ from agentbus import Node, StreamLimits
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import ENROLLER, RealmFolder
 from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 
 VALID_S = 3600
 

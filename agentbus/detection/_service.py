@@ -10,8 +10,8 @@ from typing import ClassVar
 
 from .._validation import number
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
@@ -19,8 +19,8 @@ from ..peers import Electorate, Peer, PeerId
 from ._accusation_checks import AccusationChecker, Reproducer
 from ._codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote, to_fault, to_vote
 from ._config import DetectionConfig
-from ._live_agents import LiveAgents
-from ._observer import LoadObserver
+from ._live_agent_cache import LiveAgents
+from ._load_observer import LoadObserver
 from ._shared_scores import Scored, SharedScores, Thresholds
 from .verdicts._machine import Quorum
 from .verdicts._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Witness

@@ -23,8 +23,8 @@ from a2a.utils.errors import A2AError
 
 from .._backoff import backoff_s
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import lifespan, rpc
+from ..agents._handler_context import Context
 from ..conversations import Ask, Part
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, TurnCancelled, Unauthorized

@@ -21,7 +21,7 @@ from typing import Any, cast
 from a2a import types as a2a
 from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..agents._streamed_replies import Answer
 from ..approvals import question_of
 from ..conversations import Part

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..conversations import Ask, Part
-from ..conversations._chat_values import ToolDefinition
+from ..conversations._chat_types import ToolDefinition
 from ..conversations.tools._codec import FindTools, FoundTools, decode
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders
 

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..agents._streamed_replies import Answer
 from ..conversations import Ask, declare
 from ..conversations.sessions._open_and_list import LONGEST

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
 from ..storage import Bucket
 from ._catalog import Catalog, CatalogEntry

@@ -20,8 +20,8 @@ from .._subjects import check_name
 from .._validation import count, names
 from .._web import WebServer, checked_public_url, error_response, is_loopback, web_app
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import lifespan
+from ..agents._handler_context import Context
 from ..collector import collect_all
 from ..errors import AgentBusError, ConfigurationError
 from ._a2a_server import a2a_routes

@@ -11,7 +11,7 @@ from pathlib import Path
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import DecodeError, Message
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..conversations.tools._codec import ToolApproval
 from ..errors import AgentBusError, ConfigurationError, DeadlineExceeded, revive
 from ..security import Identity, KeyPair

@@ -15,8 +15,8 @@ from mcp.server.subscriptions import InMemorySubscriptionBus, ListenHandler, Too
 from mcp_types import NotificationParams
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import lifespan
+from ..agents._handler_context import Context
 from ._catalog import Catalog
 from ._clients import Client
 from ._clients_file import ClientSettings

@@ -29,14 +29,14 @@ from .._backoff import backoff_s
 from .._validation import check_duration
 from ..agents._agent import Agent
 from ..agents._behavior_specs import AT_ONCE
-from ..agents._context import Context
 from ..agents._decorator_validation import check_approval
 from ..agents._decorators import lifespan, rpc
-from ..conversations.tools._approvals import ApprovalRule, desk_for, wait_for
+from ..agents._handler_context import Context
 from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, OfferedTool, ToolResult
 from ..conversations.tools._decorator import last_result, matches, replies_to
 from ..conversations.tools._function_tool import ToolTimeout, within
-from ..conversations.tools._results import FailureText
+from ..conversations.tools._result_formatting import FailureText
+from ..conversations.tools._tool_call_approval import ApprovalRule, desk_for, wait_for
 from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, said
 from ._external import CONNECT_S, cause_of, checked_headers, checked_url
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from google.protobuf.empty_pb2 import Empty
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, DeadlineExceeded, NoResponders, SchemaMismatch
 
 PROBE_S = 1.0

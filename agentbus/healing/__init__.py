@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 from ._config import HealingConfig
-from ._effector import Effector
+from ._effector_interface import Effector
 from ._fault_knowledge import Known
 from ._model import Action, Probation, Quarantine, Rehost, Rejoin, Restart, Shed, Trouble
 from ._policy import Policy, on_fault

@@ -26,6 +26,7 @@ from dataclasses import dataclass, replace
 from ..faults import FAILED
 from ..peers import Standing
 from ._action_failover import ActionFailover, least_loaded, rendezvous
+from ._action_rate_limits import ActionRateLimiter
 from ._config import HealingConfig
 from ._fault_knowledge import Knowledge, Known
 from ._model import (
@@ -57,8 +58,7 @@ from ._model import (
     why,
 )
 from ._policy import Policy
-from ._quorum import ReportQuorum
-from ._rate_limits import ActionRateLimiter
+from ._standing_quorum import ReportQuorum
 
 REQUESTED = "requested"
 """The outcome of a restart or a re-hosting that was requested."""

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ._codec import RehostRequest, RestartRequest, from_restart
 from ._config import HealingConfig
-from ._effector import OnRehost, OnRestart
+from ._effector_interface import OnRehost, OnRestart
 from ._model import Life, Record, Trouble
 
 MAX_ASKED = 1024

@@ -16,8 +16,8 @@ from agentbus._backoff import backoff_s
 
 from .._subjects import check_name
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
 from ..faults import Fault, PeerEvent
@@ -39,7 +39,7 @@ from ._codec import (
     to_restart,
 )
 from ._config import HealingConfig
-from ._effector import Effector, OnRehost, OnRestart
+from ._effector_interface import Effector, OnRehost, OnRestart
 from ._fault_knowledge import Knowledge
 from ._machine import REQUESTED, HealingMachine
 from ._model import (

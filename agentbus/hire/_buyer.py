@@ -13,9 +13,9 @@ from typing import Protocol
 
 from .. import _upward as upward
 from .._backoff import backoff_s
-from ..agents._requests import Speaker
+from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError
-from ..messaging._port import Port
+from ..messaging._sending_port import Port
 from ..messaging._serialization import Cause
 from ..peers import PeerView
 from ._codec import TabUpdate

@@ -10,7 +10,7 @@ from typing import Literal
 
 from .._backoff import backoff_s
 from .._validation import check_bytes, shown
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import (
     AgentBusError,
     AllFailed,

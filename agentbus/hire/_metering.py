@@ -12,10 +12,10 @@ from typing import Any, Self, TypeVar
 from google.protobuf.message import Message
 
 from ..agents._agent import Agent
+from ..agents._behavior_collection import METER, add
 from ..agents._behavior_specs import AT_ONCE, LifecycleSpec, RpcSpec
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_stop, rpc
-from ..agents._registration import METER, add
+from ..agents._handler_context import Context
 from ..errors import Refused
 from ..messaging._serialization import full_name
 from ._codec import FindListings, HireListings, OpenTab, TabOpened, TabUpdate, read_tag, write_price

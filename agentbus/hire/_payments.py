@@ -8,8 +8,8 @@ from math import inf
 from typing import Protocol
 
 from .._subjects import check_name
-from ..agents._context import Context
-from ..agents._requests import Speaker
+from ..agents._handler_context import Context
+from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, EscrowRefused
 from ..market._model import Reason
 from ..market.escrow import EscrowClient, Transfer

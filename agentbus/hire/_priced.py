@@ -9,11 +9,11 @@ from typing import Any, TypeVar, cast
 
 from .._validation import shown
 from ..agents._agent import Agent, is_hosted
+from ..agents._behavior_collection import Rpc
 from ..agents._behavior_specs import AT_ONCE
-from ..agents._context import Context
 from ..agents._decorator_validation import written
 from ..agents._decorators import rpc
-from ..agents._registration import Rpc
+from ..agents._handler_context import Context
 from ..errors import DefinitionError
 from ._codec import Ask, AskModel, AskModelOnce, ModelPiece, Part
 from ._metering import ONE_INSTANCE, PriceMeter, refusal

@@ -8,8 +8,8 @@ from typing import ClassVar
 from .._validation import number
 from ..agents._agent import Agent
 from ..agents._behavior_specs import AT_ONCE
-from ..agents._context import Context
 from ..agents._decorators import rpc
+from ..agents._handler_context import Context
 from ..errors import ConfigurationError, DeadlineExceeded, Refused
 from ._codec import ChunkResult, RunChunk
 from ._metering import PriceMeter

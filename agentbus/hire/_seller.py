@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from math import inf
 
 from .._backoff import backoff_s
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, Refused, UnknownTab, said
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff

@@ -16,9 +16,9 @@ from google.protobuf.message import DecodeError, Message
 
 from .._validation import shown
 from ..agents._behavior_specs import Endpoint
-from ..agents._call_validation import pair_of
 from ..agents._cross_thread_calls import in_loop
-from ..agents._requests import Speaker
+from ..agents._request_and_gather import Speaker
+from ..agents._send_argument_validation import pair_of
 from ..agents._streamed_replies import Answer
 from ..errors import (
     AgentBusError,

@@ -22,17 +22,17 @@ except ModuleNotFoundError:
     raise ConfigurationError("learning needs numpy: pip install 'agentbus-network[learning]'") from None
 
 from ._aggregation_rules import clipped, mean, median, multi_krum, trimmed_mean
-from ._compression import eight_bit, top_k
-from ._federation import Federation
-from ._layout import NamedWeights
+from ._federation_coordinator import Federation
 from ._learner import Learner
+from ._list_and_drop_runs import SavedRun, drop_run, list_runs
 from ._model import Done, Evaluated, Evaluation, Plan, Update
-from ._saved_runs import SavedRun, drop_run, list_runs
 from ._server_optimizers import adam, momentum
-from ._weights import Weights
+from ._update_compression import eight_bit, top_k
+from ._weight_layout import NamedWeights
+from ._weight_serialization import Weights
 from .gossiping import Gossip, complete, exponential, links, ring
-from .privacy._accounting import epsilon, sigma_for
-from .privacy._noise import noise, noisy_gradients
+from .privacy._epsilon_accounting import epsilon, sigma_for
+from .privacy._gaussian_noise import noise, noisy_gradients
 from .privacy.homomorphic import homomorphic
 from .privacy.masks import masks
 

@@ -16,8 +16,8 @@ import numpy as np
 
 from .._validation import count, number, shown
 from ..errors import ConfigurationError
-from ._layout import ModelLayout
-from ._weights import Array, Vector
+from ._weight_layout import ModelLayout
+from ._weight_serialization import Array, Vector
 
 CACHED = 1 << 17
 """How many numbers, counted over all updates, are processed at once."""

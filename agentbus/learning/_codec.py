@@ -24,8 +24,8 @@ from ..wire.v1.learning_pb2 import (
     ModelWeights,
     PrivacyOffer,
 )
-from ._weights import Array, Bytes, Form, Forms, Weights, forms, unpack
-from .privacy._policy import OfferedPrivacy
+from ._weight_serialization import Array, Bytes, Form, Forms, Weights, forms, unpack
+from .privacy._privacy_requirements import OfferedPrivacy
 
 __all__ = [
     "DESCRIBE",

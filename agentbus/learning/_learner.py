@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from typing import Any, ClassVar
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import rpc
+from ..agents._handler_context import Context
 from ..errors import ConfigurationError, DefinitionError, Refused
 from ._codec import LearnerHere, LearnersQuery, LearnReply, LearnRequest
+from ._learner_round_handler import RoundHandler
 from ._model import Plan, Update
-from ._round_handler import RoundHandler
-from ._weights import Weights
-from .privacy._policy import Privacy, PrivacyPolicy
+from ._weight_serialization import Weights
+from .privacy._privacy_requirements import Privacy, PrivacyPolicy
 
 
 class Learner(Agent):

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders, NotConnected, Refused
 from ._codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
-from ._layout import ArrayKind, ModelLayout, digest
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
+from ._weight_layout import ArrayKind, ModelLayout, digest
+from ._weight_serialization import Bytes, Weights, packed
 from ._weight_transfer import PIECE, WeightServer
-from ._weights import Bytes, Weights, packed
 
 if TYPE_CHECKING:
     from ..runtime._node import Node

@@ -15,8 +15,8 @@ from typing import Any, cast
 import numpy as np
 
 from ..errors import Refused
-from ._layout import ArrayKind, ModelLayout, digest
-from ._weights import Array, Weights, fault
+from ._weight_layout import ArrayKind, ModelLayout, digest
+from ._weight_serialization import Array, Weights, fault
 
 
 class Need(Enum):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._weights import Weights
+from ._weight_serialization import Weights
 
 COUNTED = "counted"
 REFUSED = "refused"

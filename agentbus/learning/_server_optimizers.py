@@ -10,8 +10,8 @@ import numpy as np
 
 from .._validation import number, shown
 from ..errors import ConfigurationError
-from ._layout import ModelLayout
-from ._weights import Vector
+from ._weight_layout import ModelLayout
+from ._weight_serialization import Vector
 
 ServerState: TypeAlias = tuple[Vector, ...]
 """The state of a server optimizer: vectors of the size of the weights. It is empty before the first round."""

@@ -12,14 +12,14 @@ import numpy as np
 
 from ._aggregation_rules import AggregationRule, Combined, combine, mean
 from ._codec import FIT, HIDE, to_weights
-from ._compression import Compression, for_layout
-from ._layout import ModelLayout
 from ._learner_requests import LearnerAnswer, LearnerClient, RoundLimits, accept, all_trained
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
-from ._weights import Forms, Vector, Weights, fault, flat
+from ._update_compression import Compression, for_layout
+from ._weight_layout import ModelLayout
+from ._weight_serialization import Forms, Vector, Weights, fault, flat
 from .privacy import Scheme
-from .privacy._noise import Noise
-from .privacy._two_sums import TwoSumsServer
+from .privacy._gaussian_noise import Noise
+from .privacy._split_secure_aggregation import TwoSumsServer
 from .privacy.masks import Masks
 
 LARGE = 1 << 20

@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders, Refused
 from ..messaging._serialization import full_name
 from ._codec import Freight, FreightRequest
-from ._weights import room
+from ._weight_serialization import room
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
     from ..messaging._inbound_message import Inbound
-    from ..messaging._port import Port
+    from ..messaging._sending_port import Port
     from ..transports._interface import Headers
 
 PIECE = 512 << 10

@@ -12,20 +12,20 @@ The escrow ledger, which holds money, is in `agentbus.market`.
 
 from __future__ import annotations
 
+from ._async_folder_store import Folder
 from ._codec import read_record
-from ._folder_store import Folder
-from ._log import Log
-from ._machine import Evidence, Outcome
+from ._log_reader import Finding, Reader
+from ._log_store import InBucket
+from ._log_verification import Report, download, verify
+from ._log_writer import Log
 from ._merkle import leaf_hash, verify_inclusion
 from ._model import Keep, Kind, LedgerConfig, Record
-from ._reader import Finding, Reader
 from ._recording_rules import DEFAULT, Rule, Rules
 from ._service import Ledger
 from ._signed_checkpoints import Checkpoint, Note, is_fork, open_checkpoint
-from ._signers import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
-from ._store import InBucket
-from ._verification import Report, download, verify
+from ._signing_keys import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
 from ._witness import Witness
+from ._witness_machine import Evidence, Outcome
 
 __all__ = [
     "COSIGNATURE",

@@ -14,8 +14,8 @@ from ..wire.v1.conversations_pb2 import Part
 from ..wire.v1.healing_pb2 import HealingAction
 from ..wire.v1.ledger_pb2 import CosignReply, CosignRequest, HeldReply, HeldRequest, LedgerRecord
 from ..wire.v1.tools_pb2 import ToolResult
-from ._machine import Outcome
 from ._model import Kind, Record
+from ._witness_machine import Outcome
 
 __all__ = [
     "CosignReply",

@@ -12,9 +12,9 @@ from functools import lru_cache
 from itertools import product
 
 from ..errors import LedgerInvalid
+from ._log_reader import Finding, Reader
 from ._merkle import leaf_hash, root_of
-from ._reader import Finding, Reader
-from ._tiles import BUNDLE, HEIGHT, WIDTH, edge
+from ._merkle_tiles import BUNDLE, HEIGHT, WIDTH, edge
 
 Row = list[bytes]
 

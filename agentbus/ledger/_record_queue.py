@@ -21,9 +21,9 @@ from ..bidding._decision_history import written as told_decision
 from ..errors import AgentBusError, Busy
 from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame, as_error
 from ._codec import SPOKEN, join_parts, write_record
+from ._merkle_tiles import MAX_ENTRY
 from ._model import Keep, Kind, Record
 from ._recording_rules import DECISION, Rules
-from ._tiles import MAX_ENTRY
 
 LONGEST_S = 10.0
 """Seconds after which the chunks so far get a record, so that a killed process loses only a few."""

@@ -17,22 +17,22 @@ from typing import ClassVar, cast
 from google.protobuf.message import Message
 
 from ..agents._agent import Agent, present
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop
+from ..agents._handler_context import Context
 from ..agents._middleware import Handler, Middleware
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
 from ..messaging._serialization import Cause, Frame, full_name
 from ._codec import CosignReply, CosignRequest, HealingAction, from_outcome
-from ._log import Log
-from ._machine import Outcome
+from ._log_store import WITNESSED, LogStore
+from ._log_writer import Log
 from ._model import Kind, LedgerConfig, Record
 from ._record_queue import LONGEST_S, RecordQueue, Taken
 from ._recording_rules import Rules
 from ._signed_checkpoints import Checkpoint, Note, NoteSignature
-from ._signers import COSIGNATURE, Key, Signer
-from ._store import WITNESSED, LogStore
+from ._signing_keys import COSIGNATURE, Key, Signer
+from ._witness_machine import Outcome
 
 WITNESSES = 2
 """A ledger with fewer witnesses logs a warning."""

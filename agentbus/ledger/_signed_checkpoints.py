@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 from ..errors import LedgerInvalid
 from ._merkle import HASH_BYTES
-from ._signers import COSIGNATURE, NOTE, Key, Signer
+from ._signing_keys import COSIGNATURE, NOTE, Key, Signer
 
 MAX_NOTE = 64 << 10
 """The maximum size of a note, in bytes."""

@@ -12,12 +12,15 @@ from hashlib import sha256
 from typing import ClassVar
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import on_start, on_stop, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import ConfigurationError, LedgerInvalid, Refused
 from ._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
-from ._machine import (
+from ._log_store import Files
+from ._signed_checkpoints import Note, NoteSignature, cosign, open_checkpoint
+from ._signing_keys import NOTE, Key, Signer
+from ._witness_machine import (
     MAX_EVIDENCE,
     Cosign,
     CosignedCheckpoint,
@@ -28,9 +31,6 @@ from ._machine import (
     StoreEvidence,
     WitnessMachine,
 )
-from ._signed_checkpoints import Note, NoteSignature, cosign, open_checkpoint
-from ._signers import NOTE, Key, Signer
-from ._store import Files
 
 MAX_PROOF = 64
 """The maximum number of hashes in a proof, which suffices for a tree of 2^63 leaves."""

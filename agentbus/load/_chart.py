@@ -8,7 +8,7 @@ from itertools import groupby
 from math import ceil, log10
 
 from ..observability._charts import Canvas, html_page
-from ._latency import Latencies
+from ._latency_histograms import Latencies
 from ._latency_timeline import Moment
 
 WIDTH, HEIGHT, LEFT = 760, 260, 70

@@ -13,12 +13,12 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from google.protobuf.message import Message
 
-from ..agents._sender_base import TIMEOUT_S
+from ..agents._send_methods_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
 from ._event_outcomes import SubscriberCounts, SubscriberTracker
 from ._generator import LATER, Generator, ScheduledMessage
-from ._targets import Messages, Target
+from ._request_targets import Messages, Target
 
 CATCH_UP_S = 30.0
 """The maximum number of seconds that agents get to work off their backlog, as long as they make progress."""

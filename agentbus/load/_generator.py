@@ -10,12 +10,12 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ..errors import AgentBusError
-from ._bottleneck import GeneratorStrain
-from ._latency import Latencies
+from ._bottleneck_diagnosis import GeneratorStrain
+from ._cpu_and_lag_samplers import CpuSampler
+from ._latency_histograms import Latencies
 from ._latency_timeline import LatencyTimeline
-from ._samplers import CpuSampler
-from ._schedule import as_fast_as_possible, by_schedule
-from ._send_rates import SendRate
+from ._open_loop_scheduling import as_fast_as_possible, by_schedule
+from ._send_rate_profiles import SendRate
 
 
 class ScheduledMessage(NamedTuple):

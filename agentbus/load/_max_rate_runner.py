@@ -10,14 +10,14 @@ from math import inf
 from typing import Any
 
 from ..errors import AgentBusError
-from ._bottleneck import KEPT, LINK, REFUSALS
+from ._bottleneck_diagnosis import KEPT, LINK, REFUSALS
 from ._generator import ScheduledMessage
+from ._pass_fail_thresholds import Condition
 from ._rate_search import RateSearch, messages_for
+from ._request_targets import Target
 from ._result import LoadResult
-from ._send_rates import steady
-from ._targets import Target
-from ._test_run import LoadPlan, Progress, trial
-from ._thresholds import Condition
+from ._send_rate_profiles import steady
+from ._single_run import LoadPlan, Progress, trial
 
 GUESS_S = 1.0
 """The length of the initial test at full speed, from which the first rate is estimated, in seconds."""

@@ -10,13 +10,13 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ..observability._terminal import printable
+from ..observability._terminal_escaping import printable
 from . import _chart as chart
-from ._latency import PERCENTILES, Latencies
+from ._latency_histograms import PERCENTILES, Latencies
 from ._max_rate_runner import MaxRateResult
+from ._pass_fail_thresholds import Condition
 from ._result import LoadResult
-from ._send_rates import shown
-from ._thresholds import Condition
+from ._send_rate_profiles import shown
 
 
 def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[str, Latencies] | None = None) -> Table:

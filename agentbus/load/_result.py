@@ -7,10 +7,10 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import Any
 
-from ._bottleneck import FULL, KEPT, EventBacklog, Limit, LoadSymptoms, judge
+from ._bottleneck_diagnosis import FULL, KEPT, EventBacklog, Limit, LoadSymptoms, judge
 from ._generator import Generator
-from ._latency import Latencies
-from ._targets import Target
+from ._latency_histograms import Latencies
+from ._request_targets import Target
 
 NOT_HANDLED = "NotHandled"
 """The error type for events that reached the broker but were not handled."""

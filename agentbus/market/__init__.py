@@ -16,10 +16,10 @@ the time of the next `Tick`. They need no clock, no random numbers and no networ
 
 from __future__ import annotations
 
+from ._agreement_codec import Value, decode, encode
 from ._assignment_auction import Assigned, AssignmentAuctioneer, AssignmentBidder, Call, Offer, assign
 from ._bundle_auction import Beliefs, BundleAgent, Claim, Tell
 from ._bundle_simulation import Rounds
-from ._codec import Value, decode, encode
 from ._commit_reveal import CommitReveal, commitment
 from ._double_auction import Cancel, Cancelled, DoubleAuction, Order, OrderBook, OrderSide, Rests, Trade, Why
 from ._model import (

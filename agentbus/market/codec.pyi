@@ -1,2 +1,2 @@
 # A released path, for type checkers. At run time, agentbus._moved serves it.
-from ._codec import *  # noqa: F403
+from ._agreement_codec import *  # noqa: F403

@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import ClassVar
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ..faults import (

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable
 
 from ..errors import AgentBusError, NoResponders
-from ._call_registry import CallRegistry
+from ._pending_calls import CallRegistry
 from ._ping import PingCall
 from ._request_call import ControlPort, RequestCall
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 from google.protobuf.message import Message
 
-from ._call_registry import RequestCall
+from ._pending_calls import RequestCall
 from ._serialization import NO_CAUSE, Cause, Frame, RequestOptions, cause_bytes
 
 FRAME_BYTES = 64 * 1024

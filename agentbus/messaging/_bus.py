@@ -22,15 +22,15 @@ from .._subjects import Subjects
 from ..errors import AgentBusError, Closed
 from ..limits import Limits, Watcher
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
-from ._accepted_requests import PendingRequests
-from ._decoder import FrameDecoder, FrameSubscription
-from ._first_heartbeat import FirstHeartbeatTimer
+from ._accepted_request_tracking import PendingRequests
+from ._first_heartbeat_timeout import FirstHeartbeatTimer
+from ._frame_decoder import FrameDecoder, FrameSubscription
 from ._frame_sender import FrameSender
 from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import Inbound, Listener
-from ._large_receive import LargeMessageReceiver
-from ._large_send import LargeMessageSender
-from ._plain_clients import PlainClientReplies
+from ._large_message_receiver import LargeMessageReceiver
+from ._large_message_sender import LargeMessageSender
+from ._plain_client_replies import PlainClientReplies
 from ._reply_inbox import BROKER_ONLY, ReplyInbox
 
 T = TypeVar("T")

@@ -34,8 +34,8 @@ from ._durable_streams import (
     DurableStreams,
 )
 from ._inbound_message import header
-from ._large_receive import LargeJob
-from ._port import Port
+from ._large_message_receiver import LargeJob
+from ._sending_port import Port
 from ._serialization import ReturnedEvent
 
 _OWN = "Agentbus-Dead-"

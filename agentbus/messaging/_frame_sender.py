@@ -17,11 +17,11 @@ from threading import get_ident
 from ..errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
 from ..transports._interface import FrameGuard, Transport
 from ._batching import MessageBatch, joined
-from ._buffered_replies import BufferedReplies
-from ._call_registry import CallRegistry, RequestCall
-from ._cause_history import CauseHistory
+from ._causality_log import CauseHistory
 from ._deadline_queue import DeadlineQueue
 from ._frames import encode_one
+from ._offline_reply_buffer import BufferedReplies
+from ._pending_calls import CallRegistry, RequestCall
 from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
 
 

@@ -1,8 +1,9 @@
 """Fails a node's open requests when their responder stops sending heartbeats.
 
-An agent sends heartbeats while it has a request (`_accepted_requests`). Three seconds of silence end a streaming call.
-Any other call ends only if the broker also reports that the responder's node has no subscription left, because a node
-that is merely busy will still reply. The broker is also asked when the view of the peers reports the agent as dead.
+An agent sends heartbeats while it has a request (`_accepted_request_tracking`). Three seconds of silence end a
+streaming call. Any other call ends only if the broker also reports that the responder's node has no subscription left,
+because a node that is merely busy will still reply. The broker is also asked when the view of the peers reports the
+agent as dead.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from google.protobuf.message import DecodeError
 from .._subjects import check_name
 from ..errors import AgentBusError, SchemaMismatch, SubjectError
 from ..transports._interface import Transport
-from ._call_registry import CallRegistry
+from ._pending_calls import CallRegistry
 from ._request_call import RequestCall, Responder
 from ._serialization import Frame, Left, Pace, Signs
 

@@ -18,8 +18,8 @@ from google.protobuf import descriptor_pool, json_format
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ..declared._descriptors import TIMESTAMP, is_repeated, map_fields
-from ..declared._scalars import rfc3339
+from ..declared._descriptor_compatibility import TIMESTAMP, is_repeated, map_fields
+from ..declared._scalar_conversion import rfc3339
 from ..errors import SchemaMismatch
 
 SHORTEST = 4

@@ -1,6 +1,6 @@
 """The part of a port that all kinds of messages share: its batches, the checks before sending, and one-way messages.
 
-See `_port` for the other parts.
+See `_sending_port` for the other parts.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from google.protobuf.message import Message
 
-from ..declared._message import unreported
+from ..declared._message_base_class import unreported
 from ..errors import (
     AgentBusError,
     HopLimitExceeded,

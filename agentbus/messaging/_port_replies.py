@@ -13,7 +13,7 @@ from ..errors import (
 )
 from ._batching import MessageBatch
 from ._inbound_message import Inbound
-from ._large_send import LargeMessageSender
+from ._large_message_sender import LargeMessageSender
 from ._port_base import PortBase, with_room
 from ._serialization import (
     FAILURE_TYPE,

@@ -18,10 +18,10 @@ from ..errors import (
     TooFewReplies,
 )
 from ._batching import MessageBatch
-from ._call_registry import LOOK_S, GatherCall, Replies, RequestCall, parse_reply
 from ._gather_call import NamedCall
 from ._inbound_message import ANSWER
-from ._large_send import SLOWEST, LargeMessageSender, check_size
+from ._large_message_sender import SLOWEST, LargeMessageSender, check_size
+from ._pending_calls import LOOK_S, GatherCall, Replies, RequestCall, parse_reply
 from ._port_base import PortBase, warn_of_default_package, with_room
 from ._serialization import (
     MAX_DEADLINE_MS,

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 
 from ..errors import AgentBusError, SchemaMismatch, Unauthorized
 from ..transports._interface import Denial, Headers
-from ._accepted_requests import PendingRequests
-from ._call_registry import WITHOUT_FRAMES, CallRegistry
-from ._decoder import FrameDecoder
+from ._accepted_request_tracking import PendingRequests
+from ._frame_decoder import FrameDecoder
 from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import ERROR_KIND, PART, Inbound, Listener, foreign_error, header
+from ._pending_calls import WITHOUT_FRAMES, CallRegistry
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 BROKER_ONLY = ".own.r"

@@ -1,7 +1,7 @@
 """A call is a request that waits for its reply.
 
-The node that has the request sends heartbeats (`_accepted_requests`). They extend the deadline of a call whose time in
-a queue does not count, and they show where to send a cancellation.
+The node that has the request sends heartbeats (`_accepted_request_tracking`). They extend the deadline of a call whose
+time in a queue does not count, and they show where to send a cancellation.
 
 A heartbeat (`Signs`) can also carry notes, which older nodes ignore as unknown fields. There are two kinds:
 

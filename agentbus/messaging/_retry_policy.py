@@ -1,9 +1,9 @@
 """Counts the attempts at a durable event, and decides whether to retry it. Does no I/O.
 
 JetStream counts deliveries, but an event that only waited in a process that died was delivered and never tried. So
-attempts are counted here, and are stored from the second delivery on (`_attempt_store`). JetStream's ``MaxDeliver`` is
-not used. It would silently stop the deliveries, and an event that kills the process each time would be lost without a
-dead letter.
+attempts are counted here, and are stored from the second delivery on (`_delivery_attempt_store`). JetStream's
+``MaxDeliver`` is not used. It would silently stop the deliveries, and an event that kills the process each time would
+be lost without a dead letter.
 
 An attempt is charged against the limit if its process died or its handler has a bug. An attempt that failed for an
 external reason, such as an unavailable database, is not charged. It is repeated until `PATIENCE_S` after the first

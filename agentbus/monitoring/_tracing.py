@@ -22,14 +22,14 @@ from hashlib import blake2b
 from typing import Any, NamedTuple, cast
 
 from .._validation import shown
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._context import Context, DerivedTrace
-from ..agents._host_protocols import AgentView
+from ..agents._handler_context import Context, DerivedTrace
 from ..agents._middleware import BehaviorMiddleware, Handler, Middleware
 from ..errors import ConfigurationError
 from ..messaging._inbound_message import Inbound
 from ..runtime._agent_statistics import TURNS_OF
-from ..runtime._call_metering import MeteredCall, MeteredTurn, NodeMeters
+from ..runtime._model_and_tool_metrics import MeteredCall, MeteredTurn, NodeMeters
 
 try:
     from opentelemetry import context as otel_context

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 import structlog
 
 from ..errors import ConfigurationError
-from ._terminal import json_text, printable_lines
+from ._terminal_escaping import json_text, printable_lines
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger

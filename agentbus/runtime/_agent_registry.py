@@ -14,10 +14,10 @@ from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
 from ..limits import Watcher
-from ..messaging._history import HistoryWriter
+from ..messaging._realm_event_history import HistoryWriter
 from ._agent_runner import AgentRunner
-from ._call_metering import NodeMeters
-from ._duplicate_agents import left_behind
+from ._duplicate_agent_detection import left_behind
+from ._model_and_tool_metrics import NodeMeters
 from ._node_state import nodes
 
 if TYPE_CHECKING:

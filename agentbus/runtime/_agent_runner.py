@@ -5,7 +5,7 @@ supervision gives up. A restart rebuilds the agent from its constructor argument
 kept, so no message is missed.
 
 The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
-`_dispatcher`, and `Context.work` to `_executor`.
+`_dispatcher`, and `Context.work` to `_work_executor`.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ import asyncio
 from contextlib import suppress
 
 from ..agents._agent import Agent, mark_hosted, renew
-from ..agents._host_protocols import NodeView
+from ..agents._agent_and_node_views import NodeView
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
-from ..messaging._port import Port
+from ..messaging._sending_port import Port
 from ..observability._counters import AgentStatistics, Counters
-from ._agent_host import AgentHost, State, source_of
 from ._agent_statistics import snapshot
+from ._agent_view import AgentHost, State, source_of
 from ._background_tasks import BackgroundTask, PeriodicTask
 from ._dispatcher import Dispatcher
 from ._event_worker import EventWorker
-from ._executor import ExecutorRegistry
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, let_go, settle
+from ._work_executor import ExecutorRegistry
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler gets to end. Stop hooks and lifespans get this time or `drain_s`, whichever is

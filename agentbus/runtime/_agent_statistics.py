@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from ..observability._counters import AgentStatistics, Backlog, Counters
-from ._agent_host import AgentHost
-from ._call_metering import AgentMeters, NodeMeters
+from ._agent_view import AgentHost
 from ._durable_worker import DurableWorker
+from ._model_and_tool_metrics import AgentMeters, NodeMeters
 
 TURNS_OF = "_turns_of_"
 """The prefix of the inner behavior that runs the durable turns of a method."""

@@ -15,13 +15,13 @@ from functools import partial
 
 from google.protobuf.message import Message
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import RpcSpec
-from ..agents._host_protocols import AgentView
 from ..agents._middleware import Handler
 from ..approvals import Question, Settle, asks_for
 from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
-from ..messaging._accepted_requests import Accepted
+from ..messaging._accepted_request_tracking import Accepted
 from ..messaging._inbound_message import Inbound
 from ..messaging._port_replies import send_note
 from ..messaging._serialization import Signs, full_name, sender_of

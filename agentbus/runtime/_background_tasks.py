@@ -7,12 +7,12 @@ import contextvars
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import EverySpec
-from ..agents._context import Context
-from ..agents._host_protocols import AgentView
+from ..agents._handler_context import Context
 from ..errors import said
 from ..observability._counters import Counters
-from ._context_vars import CleanContexts
+from ._contextvar_isolation import CleanContexts
 from ._task_errors import call
 
 

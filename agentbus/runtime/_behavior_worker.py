@@ -2,7 +2,7 @@
 
 It runs up to `concurrency` handlers at once. Tasks exist only while there are messages, so an idle agent costs no task.
 Starting a task costs no more than waking one. A task ends early if a handler has changed its context variables (see
-`_context_vars`), and `_ended` then starts a new one.
+`_contextvar_isolation`), and `_ended` then starts a new one.
 
 The subclasses are in `_event_worker`, `_request_worker` and `_durable_worker`. They keep these invariants:
 
@@ -22,17 +22,17 @@ from typing import cast
 
 from google.protobuf.message import DecodeError, Message
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._host_protocols import AgentView
 from ..agents._middleware import Handler
 from ..bidding._job_records import JobRecords
 from ..errors import SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits
-from ..messaging._accepted_requests import HandlerTask
+from ..messaging._accepted_request_tracking import HandlerTask
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name, parse_json
 from ..observability._counters import Counters, TimeHistogram
-from ._context_vars import CleanContexts
+from ._contextvar_isolation import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue
 from ._mailbox import Mailbox, part

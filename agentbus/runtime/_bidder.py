@@ -17,12 +17,12 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import PolicySpec
 from ..agents._bidding_policies import Decision, Past
-from ..agents._host_protocols import AgentView
+from ..bidding._awarded_jobs import ActiveContract, Contract
 from ..bidding._codec import AWARD, CANCELLATION, Award, Cancellation, DecodedCall, call_of, proposal, rejection_of
 from ..bidding._contract_net import Terms, invalid
-from ..bidding._contracts import ActiveContract, Contract
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import JobRecords
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch

@@ -19,12 +19,12 @@ from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
 from ..bidding._decision_history import DecisionHistory, written
 from ..errors import AgentBusError
-from ..messaging._cause_history import CauseHistory
+from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
 from ..transports._interface import Headers, Subscription, Transport
 from ._agent_runner import AgentRunner
-from ._cause_queries import CauseResponder
+from ._causality_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
 
 AT_ONCE = 8

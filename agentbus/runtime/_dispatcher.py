@@ -14,11 +14,11 @@ from sys import intern
 from google.protobuf.message import DecodeError
 
 from .._subjects import placed
+from ..agents._agent_and_node_views import AgentView, NodeView
+from ..agents._agent_description import write_description
 from ..agents._behavior_specs import OnSpec, PolicySpec
-from ..agents._descriptions import write_description
-from ..agents._host_protocols import AgentView, NodeView
 from ..bidding._codec import CALL, REJECTION
-from ..declared._codec import DescribeTypes, described
+from ..declared._type_description_replies import DescribeTypes, described
 from ..errors import AgentBusError, SchemaMismatch
 from ..limits import Buckets, Rate
 from ..messaging._inbound_message import Inbound, Listener

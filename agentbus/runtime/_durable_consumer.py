@@ -12,12 +12,12 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from .._subjects import type_token
+from ..agents._agent_and_node_views import NodeView
 from ..agents._behavior_specs import OnSpec
-from ..agents._host_protocols import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
-from ..messaging._attempt_store import AttemptStore
 from ..messaging._bus import Bus
 from ..messaging._dead_letters import REST_TYPE, RETURNED
+from ..messaging._delivery_attempt_store import AttemptStore
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated

@@ -24,9 +24,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec
-from ..agents._context import Context
-from ..agents._host_protocols import AgentView
+from ..agents._handler_context import Context
 from ..agents._middleware import Handler
 from ..errors import (
     AgentBusError,
@@ -37,11 +37,11 @@ from ..errors import (
     StorageFailed,
     Unauthorized,
 )
-from ..messaging._attempt_store import AttemptStore
 from ..messaging._dead_letters import bury
+from ..messaging._delivery_attempt_store import AttemptStore
 from ..messaging._inbound_message import Inbound
-from ..messaging._large_receive import LargeJob
-from ..messaging._large_send import SLOWEST
+from ..messaging._large_message_receiver import LargeJob
+from ..messaging._large_message_sender import SLOWEST
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
 from ..observability._counters import Backlog

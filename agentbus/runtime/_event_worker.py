@@ -10,9 +10,9 @@ from operator import length_hint
 
 from google.protobuf.message import DecodeError
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._context import Context
-from ..agents._host_protocols import AgentView
+from ..agents._handler_context import Context
 from ..agents._middleware import Handler
 from ..errors import AgentBusError, SchemaMismatch
 from ..messaging._inbound_message import Inbound

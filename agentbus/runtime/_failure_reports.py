@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
-from ..messaging._history import HistoryWriter
+from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._serialization import AgentFailed, clip
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
 

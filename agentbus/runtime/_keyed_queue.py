@@ -6,8 +6,8 @@ same capacity as the mailbox, so a sender that fills them leaves the mailbox fre
 Invariants: the requests of a key run one at a time, in arrival order. A key is forgotten when its line is empty, unless
 it is reserved.
 
-A reserved key does not pass to the next request automatically. `_key_scopes` reserves a key while a thread of its last
-handler is still running, and while this node waits for or holds the key's lease.
+A reserved key does not pass to the next request automatically. `_rpc_key_locking` reserves a key while a thread of its
+last handler is still running, and while this node waits for or holds the key's lease.
 """
 
 from __future__ import annotations

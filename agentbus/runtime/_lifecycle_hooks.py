@@ -21,11 +21,11 @@ from functools import partial
 from typing import Any
 
 from ..agents._agent import Agent
-from ..agents._context import Context
-from ..agents._host_protocols import AgentView
-from ._context_vars import CleanContexts
-from ._executor import ExecutorRegistry
+from ..agents._agent_and_node_views import AgentView
+from ..agents._handler_context import Context
+from ._contextvar_isolation import CleanContexts
 from ._task_errors import apart, call, failure_of, let_go
+from ._work_executor import ExecutorRegistry
 
 UNCLAIMED_S = 0.1
 """Seconds before a cancellation that no lifespan handled is reported to supervision. An exiting program cancels all

@@ -27,17 +27,17 @@ from ..agents._agent import Agent, in_kebab_case
 from ..agents._behavior_specs import wrappers
 from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
 from ..agents._middleware import Middleware
-from ..agents._requests import Speaker, TracedSender
+from ..agents._request_and_gather import Speaker, TracedSender
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding._job_records import JobRecords
-from ..content._service import Content
+from ..content._public_api import Content
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
 from ..messaging._dead_letters import DeadLetters
 from ..messaging._inbound_message import is_traceparent
-from ..messaging._port import Port
+from ..messaging._sending_port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
 from ..observability._counters import ActivityTracker, AgentStatistics, NodeStatistics
 from ..observability._loggers import get_logger
@@ -48,8 +48,8 @@ from ._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents,
 from ._agent_runner import AgentRunner
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
-from ._identity_protocol import NodeIdentity, whose
 from ._node_connection import NodeConnection
+from ._node_identity_interface import NodeIdentity, whose
 from ._node_state import NodeExtension, NodeState, nodes
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]

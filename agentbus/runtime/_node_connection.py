@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
 from ..content._large_messages import LargeMessageStore
-from ..content._lazy_service import LazyContentService
+from ..content._lazy_backend import LazyContentService
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
+from ..messaging._durable_stream_monitor import StreamMonitor
 from ..messaging._durable_streams import DurableStreams
-from ..messaging._history import HistoryWriter
-from ..messaging._port import Port
+from ..messaging._realm_event_history import HistoryWriter
+from ..messaging._sending_port import Port
 from ..messaging._serialization import AgentFailed, full_name
-from ..messaging._stream_monitor import StreamMonitor
 from ..transports._interface import FrameGuard, StreamLimits, Transport
-from ._context_vars import CleanContexts
+from ._contextvar_isolation import CleanContexts
 from ._failure_reports import FailureReporter
-from ._identity_protocol import NodeIdentity
+from ._node_identity_interface import NodeIdentity
 from ._shared_subscriptions import SharedSubscriptions
 
 if TYPE_CHECKING:

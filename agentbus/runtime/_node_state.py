@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn
 from weakref import WeakSet
 
 from ..agents._agent import Agent
-from ..agents._requests import Speaker
+from ..agents._request_and_gather import Speaker
 from ..errors import AgentStopped, Closed
-from ._signals import on_signal
+from ._shutdown_signals import on_signal
 
 if TYPE_CHECKING:
     from ._agent_runner import AgentRunner

@@ -13,22 +13,22 @@ from collections.abc import Collection, Hashable, Iterator
 from inspect import iscoroutine
 from itertools import chain
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import RpcSpec
-from ..agents._context import Context
-from ..agents._host_protocols import AgentView
+from ..agents._handler_context import Context
 from ..agents._middleware import Handler
 from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, said
 from ..limits import Bucket
-from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
+from ..messaging._accepted_request_tracking import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
-from ..messaging._port import Port
+from ..messaging._sending_port import Port
 from ..messaging._serialization import full_name
 from ._behavior_worker import SLICE_S, BehaviorWorker, answer
-from ._key_scopes import NodeKeys, RealmKeys
 from ._keyed_queue import Taken
 from ._mailbox import begun_now
+from ._reply_stream_writer import ReplyStreamWriter, StreamedResult, StreamingContext, writer_for
+from ._rpc_key_locking import NodeKeys, RealmKeys
 from ._stall_timers import QueueTimer
-from ._stream_writer import ReplyStreamWriter, StreamedResult, StreamingContext, writer_for
 from ._task_errors import failure_of
 
 WAITED_S = FIRST_S

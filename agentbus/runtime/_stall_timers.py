@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import RpcSpec
-from ..agents._host_protocols import AgentView
-from ._context_vars import CleanContexts
+from ._contextvar_isolation import CleanContexts
 
 UNREAD_WARNING_S = 30.0
 """Seconds for which a writer is blocked before a warning is logged."""

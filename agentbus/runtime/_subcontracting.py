@@ -17,14 +17,14 @@ from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
 
+from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import PolicySpec
 from ..agents._bidding_policies import Decision
-from ..agents._host_protocols import AgentView
 from ..bidding._award_rules import lowest_bid
+from ..bidding._awarded_jobs import ActiveContract, Deal
 from ..bidding._buyer import Delegation
 from ..bidding._codec import subcontracted
 from ..bidding._contract_net import Terms, invalid
-from ..bidding._contracts import ActiveContract, Deal
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import WINDOW_S, JobRecords
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch

@@ -6,7 +6,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import said
 
 

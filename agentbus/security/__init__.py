@@ -13,7 +13,7 @@ This package needs the extra ``security``: ``pip install 'agentbus-network[secur
 
 from __future__ import annotations
 
-from ._model import MissingPackage
+from ._enrolment_model import MissingPackage
 
 try:
     import nacl  # noqa: F401 # pyright: ignore[reportUnusedImport]
@@ -22,12 +22,12 @@ except ModuleNotFoundError as error:
     raise MissingPackage(error) from None
 
 from ._credentials import Credentials, RealmFile
+from ._enrolment_model import Enrolment
 from ._enrolment_renewal import RenewalConfig
 from ._enrolment_signatures import Issuers, signed_enrolment, verified_enrolment
-from ._frame_guard import Guard, GuardCounters
-from ._identity import Identity
-from ._keys import KeyPair, Kind, key_of, public_nkey, verified
-from ._model import Enrolment
+from ._frame_signing_guard import Guard, GuardCounters
+from ._nkeys import KeyPair, Kind, key_of, public_nkey, verified
+from ._node_credential_rotation import Identity
 
 __all__ = [
     "Credentials",

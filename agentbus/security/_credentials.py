@@ -18,10 +18,10 @@ from typing import Any, Self
 from .._file_operations import replace_file, sync_path
 from .._subjects import check_name
 from ..errors import ConfigurationError, SubjectError, Unauthorized
-from ._codec import decode_enrolment
+from ._enrolment_codec import decode_enrolment
+from ._enrolment_model import Enrolment
 from ._enrolment_signatures import FormerIssuers, Issuers
-from ._keys import SIGNATURE_BYTES, KeyPair, Kind, key_of, read_private
-from ._model import Enrolment
+from ._nkeys import SIGNATURE_BYTES, KeyPair, Kind, key_of, read_private
 
 FORM = 1
 """The version of the file format."""

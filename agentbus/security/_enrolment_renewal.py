@@ -16,12 +16,12 @@ from time import monotonic
 from typing import Protocol
 
 from .._backoff import backoff_s
-from ..agents._requests import Speaker
+from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability._loggers import get_logger, traced
 from ._credentials import Credentials
 from ._enrolment_signatures import verified_enrolment
-from ._keys import KeyPair
+from ._nkeys import KeyPair
 from .admission import Challenge, Voucher, join_proof, solve
 from .enroller._codec import (
     EnrolmentGrant,
@@ -34,7 +34,7 @@ from .enroller._codec import (
     encode_request,
     encode_wish,
 )
-from .enroller._decisions import TOKEN
+from .enroller._enrolment_decisions import TOKEN
 from .enroller._model import NEWCOMER, NONCE_BYTES, RENEWAL, Proofs, Wish
 from .realm._identity_issuer import Wanted
 from .realm._jwt import decode, former_issuers, signing_keys

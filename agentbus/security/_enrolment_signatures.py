@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from ..errors import NotYetTrusted, Unauthorized
-from ._codec import decode_enrolment, encode_enrolment
-from ._keys import SIGNATURE_BYTES, KeyPair, public_nkey, verified
-from ._model import Enrolment
+from ._enrolment_codec import decode_enrolment, encode_enrolment
+from ._enrolment_model import Enrolment
+from ._nkeys import SIGNATURE_BYTES, KeyPair, public_nkey, verified
 
 if TYPE_CHECKING:
     from ..content.provenance._in_toto_statement import Origin

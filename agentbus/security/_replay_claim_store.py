@@ -31,8 +31,8 @@ from typing import NamedTuple
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
 from ..transports._interface import Job, JobView, StoredMessage, Transport
+from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
 from ._replay_claims import ClaimVerdict
-from ._replay_pages import NAME_BYTES, PAGES, Page, SharedPage
 
 MAX_BYTES = SEEN_BYTES
 """The largest size of the stream. When it is full nothing can be claimed."""

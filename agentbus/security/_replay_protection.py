@@ -42,7 +42,7 @@ events.
    from any other position is a copy, and is refused. See `_replay_claims`.
 
 6. **Many durable streams.** Stored claims also need a bound. The streams of a key are spread over a fixed number of
-   pages. A full page forgets its least recently used stream, and keeps a floor as in step 4. See `_replay_pages`.
+   pages. A full page forgets its least recently used stream, and keeps a floor as in step 4. See `_replay_claim_pages`.
 
 7. **Many nodes.** The nodes of a durable consumer share its events, so they must share the claims. Each node writes its
    own claims to a stream of the realm, and reads the claims of the other nodes. It passes an event to a handler only

@@ -24,7 +24,7 @@ from hashlib import sha256
 from typing import Literal, NamedTuple, Protocol
 
 from ..errors import ConfigurationError
-from ._keys import KEY_BYTES, KeyPair, verified
+from ._nkeys import KEY_BYTES, KeyPair, verified
 
 __all__ = [
     "Admission",

@@ -1,2 +1,2 @@
 # A released path, for type checkers. At run time, agentbus._moved serves it.
-from ._keys import *  # noqa: F403
+from ._nkeys import *  # noqa: F403

@@ -13,15 +13,15 @@ from contextlib import suppress
 from typing import Any, ClassVar, Protocol
 
 from ..agents._agent import Agent
-from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
 from ..peers import PeerId, StandingView
 from ._codec import ShardReport, ShardStatus, ShardStatusRequest, from_report, to_status
 from ._model import Finding, Progress, ShardConfig, ShardJob, parse_evidence
-from ._scheduler import ShardScheduler
+from ._worker_task_scheduler import ShardScheduler
 
 TICK_S = 0.05
 """Seconds between ticks of the scheduler."""

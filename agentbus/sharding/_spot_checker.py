@@ -17,14 +17,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from ..agents._context import Context
+from ..agents._handler_context import Context
 from ..errors import AgentBusError
 from ..peers import PeerId
 from ._job_streams import Journal
+from ._live_and_trusted_workers import WorkerView
 from ._model import Attest, Finding, Segment, ShardConfig, evidence_of
-from ._processor import Recomputation, Work
 from ._result_log import LiveSegment, ShardLog
-from ._worker_view import WorkerView
+from ._shard_processor import Recomputation, Work
 
 Key = tuple[int, int]
 """A shard, and the sequence number of a segment in its log."""

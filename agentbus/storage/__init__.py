@@ -8,9 +8,9 @@
 
 from __future__ import annotations
 
-from ._bucket import Bucket
-from ._model import Delete, Entry, Put, Store
-from ._watch import Watch
+from ._change_watcher import Watch
+from ._key_value_bucket import Bucket
+from ._store_interface import Delete, Entry, Put, Store
 from .checkpoints import Checkpoint, Checkpointed, CheckpointedAgent, Checkpoints
 
 __all__ = [

@@ -13,9 +13,10 @@ from importlib import import_module as import_module  # a released name of this 
 from typing import TYPE_CHECKING
 
 from .._lazy import lazy_exports
-from ._cluster import Cluster
-from ._conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
-from ._errors import (
+from ._nats_cluster import Cluster
+from ._simulated_nodes import NodeOptions
+from ._simulation import Simulation
+from ._simulation_errors import (
     BackgroundFailed,
     NotSimulated,
     SimulationDeadlock,
@@ -24,15 +25,14 @@ from ._errors import (
     SimulationTimeout,
     TasksLeft,
 )
-from ._event_log import Event, EventLog
-from ._simulated_nodes import NodeOptions
-from ._simulation import Simulation
+from ._simulation_event_log import Event, EventLog
+from ._transport_conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
 from ._virtual_time import VirtualTimeLoop
 
 if TYPE_CHECKING:
-    from ._realm_cluster import RealmCluster
+    from ._secure_nats_cluster import RealmCluster
 else:
-    __getattr__ = lazy_exports(__name__, {"agentbus.testing._realm_cluster": ("RealmCluster",)})
+    __getattr__ = lazy_exports(__name__, {"agentbus.testing._secure_nats_cluster": ("RealmCluster",)})
 
 __all__ = [
     "BackgroundFailed",

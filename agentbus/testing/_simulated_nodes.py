@@ -16,8 +16,8 @@ from ..runtime._node import Node
 from ..transports._interface import FrameGuard, StreamLimits
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
-from ._event_log import EventLog
 from ._simulated_process import Process, SimulatedNode
+from ._simulation_event_log import EventLog
 from ._virtual_time import tasks_of
 
 EPOCH_S = 946_684_800.0

@@ -23,9 +23,9 @@ from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
-from ._errors import BackgroundFailed, SimulationFailed, TasksLeft
-from ._event_log import EventLog
 from ._simulated_nodes import NodeOptions, NodeRegistry, SimulationEnvironment
+from ._simulation_errors import BackgroundFailed, SimulationFailed, TasksLeft
+from ._simulation_event_log import EventLog
 from ._virtual_time import VirtualTimeLoop, describe_tasks
 
 LogEntry = MutableMapping[str, Any]

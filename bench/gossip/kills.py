@@ -9,7 +9,7 @@ from statistics import median
 from typing import Any
 
 from agentbus.membership import local
-from agentbus.testing._cluster import Cluster
+from agentbus.testing._nats_cluster import Cluster
 
 from ..processes import Child, ChildFailed, child
 from .figure import Asked, Figure, Line, quantile

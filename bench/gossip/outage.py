@@ -6,7 +6,7 @@ import asyncio
 import time
 from contextlib import AsyncExitStack
 
-from agentbus.testing._cluster import Cluster
+from agentbus.testing._nats_cluster import Cluster
 
 from ..processes import Child, child
 from .figure import Asked, Figure, Line

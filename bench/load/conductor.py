@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
-from agentbus.load._latency import Latencies
+from agentbus.load._latency_histograms import Latencies
 
 from ..processes import Child, child
 from .roles import PATIENCE_S

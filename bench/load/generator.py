@@ -9,8 +9,8 @@ from typing import Any
 from agentbus import Node
 from agentbus.load import _generator as generator
 from agentbus.load._generator import ScheduledMessage
-from agentbus.load._latency import Seconds
-from agentbus.load._send_rates import steady
+from agentbus.load._latency_histograms import Seconds
+from agentbus.load._send_rate_profiles import steady
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 
 from .settings import Settings, agent_name

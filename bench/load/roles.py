@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from agentbus import Node
-from agentbus.load._samplers import CpuSampler
+from agentbus.load._cpu_and_lag_samplers import CpuSampler
 
 from ..child import Channel
 from .generator import Generator

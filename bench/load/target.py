@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from agentbus import Agent, Context, Node, StreamLimits, on, rpc
-from agentbus.load._latency import Latencies, Seconds
+from agentbus.load._latency_histograms import Latencies, Seconds
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer

@@ -1,6 +1,6 @@
 """What held a load test back: the generators, the agents, the server, or nothing. Pure.
 
-Here the agents' processes are known, too: see `agentbus.load._bottleneck` for the signs of generators.
+Here the agents' processes are known, too: see `agentbus.load._bottleneck_diagnosis` for the signs of generators.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from agentbus.load._bottleneck import FULL, GeneratorStrain, Limit, behind, is_generator, signs_of
+from agentbus.load._bottleneck_diagnosis import FULL, GeneratorStrain, Limit, behind, is_generator, signs_of
 
 from .settings import Settings
 

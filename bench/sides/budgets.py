@@ -7,7 +7,7 @@ from statistics import median
 from typing import Any
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.conversations._chat_values import Usage
+from agentbus.conversations._chat_types import Usage
 from agentbus.conversations.budgets import Budget, declare, reserve
 from examples.bench.v1.bench_pb2 import Answer, Question
 

@@ -14,7 +14,7 @@ from openai import AsyncOpenAI
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Model, Part, tool
-from agentbus.conversations._chat_values import Said
+from agentbus.conversations._chat_types import Said
 from agentbus.conversations.sharing import SharedModel
 
 from ..child import Channel

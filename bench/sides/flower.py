@@ -19,7 +19,7 @@ from flwr.server import ServerApp, ServerAppComponents, ServerConfig
 from flwr.server.strategy import FedAvg
 from flwr.simulation import run_simulation
 
-from agentbus.demos.learn import _digits as digits
+from agentbus.demos.learn import _digits_dataset as digits
 
 BACKEND = {
     "client_resources": {"num_cpus": 1, "num_gpus": 0.0},

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from agentbus import Agent, Node
-from agentbus.demos.learn import _digits as digits
+from agentbus.demos.learn import _digits_dataset as digits
 from agentbus.learning import Federation, Gossip, Learner, Plan, Update, Weights
 from agentbus.membership import Membership, local
 

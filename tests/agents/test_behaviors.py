@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus import Agent, Backoff, Context, Endpoint, every, on, on_start, on_stop, rpc
+from agentbus.agents._behavior_collection import specs_of
 from agentbus.agents._behavior_specs import MAILBOX, EverySpec, LifecycleSpec, OnSpec, RpcSpec
-from agentbus.agents._registration import specs_of
 from agentbus.errors import DefinitionError
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 

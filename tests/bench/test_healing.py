@@ -9,8 +9,8 @@ import pytest
 
 from agentbus.demos.selfhealing._expected_result import ScoreComparison
 from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
-from agentbus.demos.selfhealing._plan import FAULTS, HealingPlan
-from agentbus.demos.selfhealing._summary import HealingResult
+from agentbus.demos.selfhealing._run_result import HealingResult
+from agentbus.demos.selfhealing._run_settings import FAULTS, HealingPlan
 from agentbus.demos.selfhealing._timeline import Injection, RunTimeline
 from bench.healing import ARMS, Arm, Result, Spread, arguments
 

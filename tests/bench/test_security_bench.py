@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.security import _frame_guard as guard_module
+from agentbus.security import _frame_signing_guard as guard_module
 from bench import security
 from bench.attacks import attacked
 from bench.honest import honest

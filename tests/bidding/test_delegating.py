@@ -18,9 +18,9 @@ import agentbus
 from agentbus import Agent, Context, Node, Supervision, competitive, cooperative, hybrid, rpc, second_price
 from agentbus.agents._bidding_policies import Past
 from agentbus.bidding._award_rules import best, lowest_bids
+from agentbus.bidding._awarded_jobs import Contract
 from agentbus.bidding._codec import AWARD, CALL, REJECTION, Award, CallForProposals, Proposal, Rejection
 from agentbus.bidding._contract_net import Negotiation, Terms
-from agentbus.bidding._contracts import Contract
 from agentbus.bidding._job_records import JobRecords
 from agentbus.errors import (
     AllFailed,

@@ -12,7 +12,7 @@ import pytest
 from agentbus.cli._main import main
 from agentbus.ledger import Ed25519, Key, Kind, Note, Record
 from agentbus.ledger._codec import write_record
-from agentbus.ledger._disk_files import LogDirectory
+from agentbus.ledger._log_directory import LogDirectory
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
 from agentbus.ledger._signed_checkpoints import cosign, open_checkpoint
 from tests.cli.commands import agentbus, line, running

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from agentbus._inspection._cause_tree import ANSWERS, CauseTree, records, rows
 from agentbus._inspection._chain_search import Chain
 from agentbus.errors import Busy
-from agentbus.messaging._cause_history import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
+from agentbus.messaging._causality_log import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
 from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure
-from agentbus.runtime._cause_queries import (
+from agentbus.runtime._causality_queries import (
     BATCH,
     MOST_ASKED,
     WAITING,

@@ -19,7 +19,7 @@ from agentbus.security.admission import Admitted, Application, Quorum
 from agentbus.security.enroller._one_time_tokens import read_application, read_voucher
 from agentbus.security.realm._admission_config import AdmissionConfig, read_demands
 from agentbus.security.realm._certificates import hosts_of
-from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._registry_file import read_books
 
 

@@ -6,7 +6,7 @@ import json
 
 from google.protobuf.struct_pb2 import Struct
 
-from agentbus.cli._types._registry import KnownTypes
+from agentbus.cli._types._message_type_registry import KnownTypes
 from agentbus.wire.v1.tools_pb2 import ToolApproval
 
 NAMES = ["item", "cents", "colour", "", "to", "by", "when"]

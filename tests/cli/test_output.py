@@ -15,7 +15,7 @@ from agentbus.cli import _output as output
 from agentbus.cli._error_output import report
 from agentbus.cli.commands._proto._export import write_protos
 from agentbus.errors import AgentBusError, ConfigurationError
-from agentbus.security._keys import read_private
+from agentbus.security._nkeys import read_private
 from agentbus.transports.embedded._file_lock import make_private
 from tests.cli.commands import agentbus, environment, finish, start
 from tests.observability.test_terminal import HARMLESS, HOSTILE

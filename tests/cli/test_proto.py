@@ -136,7 +136,7 @@ def test_a_folder_that_can_not_be_written_is_named(protos: Path, tmp_path: Path)
 
 
 def test_a_set_without_its_imports_is_named(protos: Path) -> None:
-    from agentbus.cli._types._registry import KnownTypes
+    from agentbus.cli._types._message_type_registry import KnownTypes
 
     target = protos / "set"
     words = ["-I", str(protos), "-o", str(target), "city/cars/v1/cars.proto"]
@@ -148,7 +148,7 @@ def test_a_set_without_its_imports_is_named(protos: Path) -> None:
 
 
 def test_a_set_may_lack_the_well_known_types(tmp_path: Path) -> None:
-    from agentbus.cli._types._registry import KnownTypes
+    from agentbus.cli._types._message_type_registry import KnownTypes
 
     imports = 'import "google/protobuf/timestamp.proto";'
     text = CITY.format(name="clock", imports=imports, message="Tick", fields="google.protobuf.Timestamp at = 1;")

@@ -10,7 +10,7 @@ import pytest
 
 from agentbus.errors import Unauthorized
 from agentbus.security.realm._admission_config import AdmissionConfig, read_demands
-from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.transports.nats._transport import NatsTransport
 from tests.cli.commands import agentbus, end, line, running
 from tests.transports.server_world import alive, until

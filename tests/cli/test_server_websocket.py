@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._operator_folder import RealmFolder
 from tests.cli.commands import agentbus, end, line, running
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.content._file_hashing import add_path
-from agentbus.content._links import Selection
+from agentbus.content._symlinks import Selection
 
 FOLDER = Path(__file__).parents[2] / "build" / "clients" / "addresses"
 """Ignored by git: node packages, and the program."""

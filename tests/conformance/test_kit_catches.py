@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from agentbus.errors import AgentBusError, PayloadTooLarge, StorageFailed, SubjectError
-from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
+from agentbus.testing._transport_conformance import CHECKS, OUTAGE_CHECKS, Check
 from agentbus.transports._interface import (
     ConsumerSpec,
     Headers,

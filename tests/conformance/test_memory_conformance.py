@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check, check_transport
+from agentbus.testing._transport_conformance import CHECKS, OUTAGE_CHECKS, Check, check_transport
 from agentbus.transports._interface import TransportFactory
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
+from agentbus.testing._transport_conformance import CHECKS, OUTAGE_CHECKS, Check
 from agentbus.transports._interface import Transport
 from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer

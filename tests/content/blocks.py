@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from agentbus.content._cid import DAG_PB, Buffer, Cid, cid_of, verify, write_number
-from agentbus.content._dag import NodeKind
+from agentbus.content._dag_pb import NodeKind
 from agentbus.content._file_dag import FileWalk
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from agentbus.content._file_dag import FileWalk
 from agentbus.content._file_hashing import add_path
-from agentbus.content._save import save_in_thread
+from agentbus.content._save_to_disk import save_in_thread
 
 
 async def main(source: str, target: str, *options: str) -> None:

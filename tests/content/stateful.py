@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 
 from agentbus.content._add import Addition, add
-from agentbus.content._backend import open_store
+from agentbus.content._node_backend import open_store
 from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content._dag import DagLink
+from agentbus.content._dag_pb import DagLink
 from agentbus.content._file_dag import CHUNK, FileBuilder, ignore
 from agentbus.content._folder_dag import build_folder, build_symlink
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.content._cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of
-from agentbus.content._dag import DagLink, DagNode, NodeKind, decode_node, encode_node, links
+from agentbus.content._dag_pb import DagLink, DagNode, NodeKind, decode_node, encode_node, links
 from agentbus.errors import ContentInvalid
 
 from .blocks import field, link, unixfs

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from agentbus.content import _file_dag as files
 from agentbus.content._cid import RAW, Cid, cid_of
-from agentbus.content._dag import NodeKind
+from agentbus.content._dag_pb import NodeKind
 from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk
 from agentbus.errors import ContentInvalid
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from agentbus.content import _folder_dag as folders
 from agentbus.content._cid import DAG_PB, RAW, Cid, cid_of
-from agentbus.content._dag import DagLink, NodeKind, read_node
+from agentbus.content._dag_pb import DagLink, NodeKind, read_node
 from agentbus.content._folder_dag import FolderWalk, build_folder, build_symlink, check_name, name_hash, read_folder
 from agentbus.errors import ContentInvalid
 

@@ -67,7 +67,7 @@ assert store.warnings() == []
 BUSY = """
 import os, sys, threading
 from pathlib import Path
-from agentbus.content._backend import open_store
+from agentbus.content._node_backend import open_store
 from tests.content.store.blocks import add, whole
 from tests.content.store.killed import forked
 

@@ -13,8 +13,8 @@ import pytest
 from agentbus import Node
 from agentbus.content._add import Addition, add
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content._dag import DagLink, NodeKind
-from agentbus.content._dag import DagNode as Block
+from agentbus.content._dag_pb import DagLink, NodeKind
+from agentbus.content._dag_pb import DagNode as Block
 from agentbus.content._file_dag import write_node
 from agentbus.content.store import Tree
 from agentbus.errors import ConfigurationError, ContentFailed, Unauthorized

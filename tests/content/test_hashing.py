@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from agentbus.content._cid import Buffer, Cid
-from agentbus.content._dag import NodeKind, read_node
+from agentbus.content._dag_pb import NodeKind, read_node
 from agentbus.content._file_dag import CHUNK, FileBuilder
 from agentbus.content._file_hashing import RUN, add_path, address
 from agentbus.content._folder_dag import read_folder
-from agentbus.content._links import Selection
+from agentbus.content._symlinks import Selection
 from agentbus.errors import ContentFailed, ContentInvalid
 
 from .blocks import Blocks

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.content._file_hashing import add_path
-from agentbus.content._links import SHARED_MARKER, Selection
-from agentbus.content._save import save
+from agentbus.content._save_to_disk import save
+from agentbus.content._symlinks import SHARED_MARKER, Selection
 from agentbus.errors import ConfigurationError, ContentInvalid
 
 from .blocks import Blocks

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from agentbus import Node
-from agentbus.content._access import wider_access
+from agentbus.content._access_checks import wider_access
 from agentbus.content._cid import Cid
 from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from agentbus import Node
 from agentbus.content._file_dag import FileWalk
 from agentbus.content._file_hashing import add_path
-from agentbus.content._save import check_replaceable, save, save_in_thread
+from agentbus.content._save_to_disk import check_replaceable, save, save_in_thread
 from agentbus.errors import ContentFailed
 from tests.cli.commands import finish, line, python
 

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.content._cid import RAW, Buffer, Cid, cid_of
-from agentbus.content._dag import DagLink, DagNode, NodeKind, read_node
+from agentbus.content._dag_pb import DagLink, DagNode, NodeKind, read_node
 from agentbus.content._encrypted_files import SealedWalk, Sealer
 from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk, write_node
 from agentbus.errors import ContentInvalid

@@ -13,7 +13,7 @@ import pytest
 from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.content._file_dag import FileWalk
-from agentbus.content._reader import Reader
+from agentbus.content._file_reader import Reader
 from agentbus.content.store import BlockStore
 from agentbus.content.transfer import _downloader as fetcher
 from agentbus.errors import ContentNotFound

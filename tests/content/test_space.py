@@ -11,8 +11,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.content._cid import Cid
+from agentbus.content.store import _disk_space
 from agentbus.content.store import _segments as segments
-from agentbus.content.store import _space
 from agentbus.errors import ContentStoreFull
 from tests.content.store.blocks import stored
 
@@ -47,10 +47,12 @@ async def nodes(tmp_path, monkeypatch):
 @pytest.fixture
 def small_disk(tmp_path, monkeypatch):
     """Of the worker's disk of 40 MiB, other files take 30."""
-    real = _space.free_space
+    real = _disk_space.free_space
     worker = tmp_path / "worker"
     monkeypatch.setattr(
-        _space, "free_space", lambda folder: (10 * MIB - stored(worker), 40 * MIB) if folder == worker else real(folder)
+        _disk_space,
+        "free_space",
+        lambda folder: (10 * MIB - stored(worker), 40 * MIB) if folder == worker else real(folder),
     )
 
 

@@ -15,7 +15,7 @@ from agentbus import Agent, Context, Node, rpc
 from agentbus._inspection._cause_tree import CauseTree, rows
 from agentbus._inspection._chain_search import Chain
 from agentbus.conversations import Ask, Model, Part, Usage, tool
-from agentbus.runtime._cause_queries import found, written
+from agentbus.runtime._causality_queries import found, written
 from agentbus.testing import Simulation
 from tests.ledger.test_deeds import copied, ledger, shown
 

@@ -7,11 +7,11 @@ import pytest
 
 from agentbus import Agent, rpc
 from agentbus.conversations import Ask, Call, Model, Part, Said, SessionFull
-from agentbus.conversations._request_repair import NO_ANSWER, WITHHELD
+from agentbus.conversations._history_repair import NO_ANSWER, WITHHELD
 from agentbus.conversations.models._scripted_server import Fault
 from agentbus.conversations.models._scripted_server import refusal as strict_refusal
 from agentbus.conversations.sessions import read_session
-from agentbus.conversations.sessions._history_editing import NO_RESULT
+from agentbus.conversations.sessions._history_trimming import NO_RESULT
 from agentbus.errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelRefused, ModelUnavailable
 from agentbus.testing import Simulation
 

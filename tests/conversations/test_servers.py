@@ -7,7 +7,7 @@ import re
 import pytest
 
 from agentbus.conversations import Budget, Model
-from agentbus.conversations._chat_values import Call, Said
+from agentbus.conversations._chat_types import Call, Said
 from agentbus.conversations.models._openai_client import LARGEST_EVENT
 from agentbus.conversations.models._scripted_server import Chunk, Fault
 from agentbus.errors import AnswerCutOff, ModelRefused

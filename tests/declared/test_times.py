@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import Message, Time, field
 from agentbus.cli._error_output import UsageError
-from agentbus.cli._types._registry import load_types
+from agentbus.cli._types._message_type_registry import load_types
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._serialization import parse_json
 

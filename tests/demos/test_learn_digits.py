@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from agentbus.demos.learn import _digits as digits
+from agentbus.demos.learn import _digits_dataset as digits
 
 
 @pytest.mark.parametrize("iid", [True, False])

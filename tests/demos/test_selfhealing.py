@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing._options import parse
-from agentbus.demos.selfhealing._plan import FAULTS, HealingPlan
-from agentbus.demos.selfhealing._worker import DemoPolicy
+from agentbus.demos.selfhealing._agent_process import DemoPolicy
+from agentbus.demos.selfhealing._cli_options import parse
+from agentbus.demos.selfhealing._run_settings import FAULTS, HealingPlan
 from agentbus.faults import FAILED
 from agentbus.healing import HealingConfig, Known, Trouble
 from agentbus.healing._fault_knowledge import Knowledge
@@ -58,7 +58,7 @@ def test_with_identities_it_heals_as_well(tmp_path: Path) -> None:
 
 def test_interrupted_it_ends_everything(tmp_path: Path) -> None:
     process = start(DEMO, *SMALL, home=tmp_path)
-    workers = f"{DEMO}._worker"
+    workers = f"{DEMO}._agent_process"
     until(lambda: len(processes_with(workers, parent=process.pid)) >= 4, "its agents have been started")
     process.send_signal(signal.SIGINT)
     assert finish(process).status == 130

@@ -8,10 +8,10 @@ from typing import Any
 import numpy as np
 import pytest
 
+from agentbus.demos.selfhealing._agent_process import Misbehavior
 from agentbus.demos.selfhealing._expected_result import CommitTracker, PlainLoop, compare
-from agentbus.demos.selfhealing._scoring import Floats, Scoring, pack, scores_of, unpack
+from agentbus.demos.selfhealing._scoring_workload import Floats, Scoring, pack, scores_of, unpack
 from agentbus.demos.selfhealing._timeline import RunEventKind
-from agentbus.demos.selfhealing._worker import Misbehavior
 from agentbus.peers import PeerId
 from agentbus.sharding import Claim, Segment
 

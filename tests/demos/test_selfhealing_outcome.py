@@ -11,7 +11,7 @@ import pytest
 from agentbus.demos.selfhealing._expected_result import ScoreComparison
 from agentbus.demos.selfhealing._fault_outcomes import outcome, outcomes
 from agentbus.demos.selfhealing._html_report import page
-from agentbus.demos.selfhealing._summary import HealingResult, cells
+from agentbus.demos.selfhealing._run_result import HealingResult, cells
 from agentbus.demos.selfhealing._timeline import Injection, RunEvent, RunEventKind, RunTimeline, State, spans
 
 NODES = ("a", "b", "c", "d")

@@ -9,9 +9,9 @@ import numpy as np
 from rich.console import Console
 from rich.live import Live
 
-from agentbus.demos.selfhealing._plan import HealingPlan
-from agentbus.demos.selfhealing._recorder import RunRecorder
-from agentbus.demos.selfhealing._screen import HealingLiveView
+from agentbus.demos.selfhealing._event_recorder import RunRecorder
+from agentbus.demos.selfhealing._run_settings import HealingPlan
+from agentbus.demos.selfhealing._terminal_output import HealingLiveView
 from agentbus.demos.selfhealing._timeline import RunEventKind
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from agentbus import Node
-from agentbus.demos.shuttle._options import parse
+from agentbus.demos.shuttle._cli_options import parse
 from agentbus.demos.shuttle._runner import Viewer
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Ledger, LedgerRequest
 from tests.examples.programs import Done, finish, processes_with, run, start, until
@@ -171,8 +171,8 @@ def test_a_desk_that_dies_is_a_failed_run_that_says_so(long_file: str, tmp_path:
 async def test_its_agents_run_by_hand(tmp_path: Path, broker: NatsServer) -> None:
     words = [
         ("_alarm_agent:AlarmDesk", ()),
-        ("_detector:Detector", ("--name", "detector-1")),
-        ("_feeder:Feeder", ("--set", "limit=1000")),
+        ("_detector_agent:Detector", ("--name", "detector-1")),
+        ("_feeder_agent:Feeder", ("--set", "limit=1000")),
     ]
     viewer = Viewer()
     async with Node(broker.url, realm="hand", agents=[viewer]) as node:

@@ -9,10 +9,10 @@ import pytest
 
 from agentbus import Node
 from agentbus.demos.shuttle._alarm_agent import AlarmDesk
-from agentbus.demos.shuttle._detector import Detector
-from agentbus.demos.shuttle._feeder import Feeder
+from agentbus.demos.shuttle._dataset_loading import load
+from agentbus.demos.shuttle._detector_agent import Detector
+from agentbus.demos.shuttle._feeder_agent import Feeder
 from agentbus.demos.shuttle._runner import Viewer
-from agentbus.demos.shuttle._telemetry import load
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Ledger, LedgerRequest, Noted, Scores
 from agentbus.testing import Simulation
 from tests.demos.shuttle_world import scores_of_one

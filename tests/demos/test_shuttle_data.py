@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.demos.shuttle._telemetry import BadData, load
+from agentbus.demos.shuttle._dataset_loading import BadData, load
 
 
 def file(folder: Path, text: str) -> str:

@@ -7,6 +7,7 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
+from agentbus.demos.shuttle._dataset_loading import load
 from agentbus.demos.shuttle._half_space_trees import (
     HEIGHT,
     LEAVES,
@@ -20,8 +21,7 @@ from agentbus.demos.shuttle._half_space_trees import (
     masses,
 )
 from agentbus.demos.shuttle._reference_window import ProfileCollector, profile_of
-from agentbus.demos.shuttle._summary import roc_auc
-from agentbus.demos.shuttle._telemetry import load
+from agentbus.demos.shuttle._run_result import roc_auc
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Batch, Profile
 from tests.demos.shuttle_world import scores_of_one
 

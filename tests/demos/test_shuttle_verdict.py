@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from agentbus.demos.shuttle._summary import check, roc_auc
+from agentbus.demos.shuttle._run_result import check, roc_auc
 
 
 def test_the_auc_is_the_share_of_pairs_in_the_right_order() -> None:

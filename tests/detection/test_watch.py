@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from agentbus import Peer, PeerId
 from agentbus.detection.verdicts import Finding, Witness
 from agentbus.detection.watch import Measured, Suspicion, Watch, WatchConfig
-from agentbus.detection.watch._rates import Rates, measured
+from agentbus.detection.watch._counter_rates import Rates, measured
 from agentbus.errors import ConfigurationError
 from agentbus.faults import ERRING, OVERLOADED, SILENT, SLOW
 from agentbus.observability._counters import AgentStatistics, Counters, NodeStatistics

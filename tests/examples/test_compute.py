@@ -15,7 +15,7 @@ import pytest
 
 from agentbus import Agent, Context, Node, Refused, on
 from agentbus.market import EscrowClient, EscrowLedger
-from agentbus.market._codec import encode
+from agentbus.market._agreement_codec import encode
 from agentbus.market.agreements import Acceptance, AgreementState, Contest, Demand, Usage
 from agentbus.market.escrow import HoldState
 from agentbus.wire.v1 import market_pb2 as words

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from agentbus.faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
 from agentbus.healing import HealingConfig, Policy
 from agentbus.healing._action_failover import least_loaded, rendezvous
+from agentbus.healing._action_rate_limits import ActionRateLimiter
 from agentbus.healing._fault_knowledge import Knowledge
 from agentbus.healing._machine import REQUESTED, HealingMachine
 from agentbus.healing._model import (
@@ -32,7 +33,6 @@ from agentbus.healing._model import (
     Told,
     Trouble,
 )
-from agentbus.healing._rate_limits import ActionRateLimiter
 from agentbus.peers import PeerId, Standing
 
 KINDS = (ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW, "unheard-of")

@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import nn
 
-from agentbus.demos.learn import _digits as digits
+from agentbus.demos.learn import _digits_dataset as digits
 from agentbus.errors import ConfigurationError
 from agentbus.learning import (
     Federation,

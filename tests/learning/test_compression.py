@@ -10,7 +10,7 @@ from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning._compression import Residual, compression, eight_bit, top_k
+from agentbus.learning._update_compression import Residual, compression, eight_bit, top_k
 
 BOTH = [top_k(0.1), eight_bit()]
 

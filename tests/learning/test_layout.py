@@ -8,9 +8,9 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning._aggregation_rules import Combined, clipped, combine, mean, median, multi_krum, trimmed_mean
-from agentbus.learning._compression import Residual, eight_bit, for_layout, top_k
-from agentbus.learning._layout import ModelLayout, NamedWeights, arrange, digest
 from agentbus.learning._server_optimizers import adam, momentum, optimize
+from agentbus.learning._update_compression import Residual, eight_bit, for_layout, top_k
+from agentbus.learning._weight_layout import ModelLayout, NamedWeights, arrange, digest
 
 
 def model(weight=0.0, variance=1.0, batches=0):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from agentbus.learning._aggregation_rules import FAR, SPARE
 from agentbus.learning._codec import LearnerHere
-from agentbus.learning._federation import ExclusionReporter
+from agentbus.learning._federation_coordinator import ExclusionReporter
 from agentbus.learning._model import COUNTED, LATE, REFUSED
 
 

@@ -22,8 +22,8 @@ from agentbus.learning import (
     noise,
     trimmed_mean,
 )
-from agentbus.learning._identity import CALLS_KEPT, RoundsCall, RunIdentity
-from agentbus.learning._layout import ModelLayout
+from agentbus.learning._run_identity import CALLS_KEPT, RoundsCall, RunIdentity
+from agentbus.learning._weight_layout import ModelLayout
 from agentbus.learning.standby import CoordinatorFailover, Saved
 
 from .toys import Adds, Judges, interrupt, numbers, simulate

@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import Conflict, ContentNotFound
-from agentbus.learning._weights import Array
+from agentbus.learning._weight_serialization import Array
 from agentbus.learning.standby import CoordinatorFailover, Saved
 from agentbus.learning.standby._run_store import RunStore
 from agentbus.membership import Membership

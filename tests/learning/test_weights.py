@@ -5,7 +5,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning import Federation, eight_bit
-from agentbus.learning._weights import arrays, fault, flat, forms, pack, shaped, unpack
+from agentbus.learning._weight_serialization import arrays, fault, flat, forms, pack, shaped, unpack
 from agentbus.testing import Simulation
 
 from .toys import Adds

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from agentbus.ledger import Checkpoint, Ed25519, Key, Log, Reader, verify
-from agentbus.ledger._disk_files import LogDirectory
+from agentbus.ledger._log_directory import LogDirectory
 from agentbus.ledger._merkle import leaf_hash, verify_consistency, verify_inclusion
+from agentbus.ledger._merkle_tiles import decode_bundle, encode_bundle
 from agentbus.ledger._signed_checkpoints import cosign, sign
-from agentbus.ledger._tiles import decode_bundle, encode_bundle
 from tests.ledger.logs import LOG, LOG_KEY, ONE, ONE_KEY, TWO, TWO_KEY, entries, write
 
 RECORDS = 1000

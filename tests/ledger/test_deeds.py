@@ -17,11 +17,11 @@ from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer
 from agentbus.healing._codec import HealingAction
 from agentbus.ledger import InBucket, Kind, Ledger, verify
-from agentbus.ledger._disk_files import LogDirectory
-from agentbus.ledger._store import CHECKPOINT
-from agentbus.ledger._verification import places
+from agentbus.ledger._log_directory import LogDirectory
+from agentbus.ledger._log_store import CHECKPOINT
+from agentbus.ledger._log_verification import places
 from agentbus.market import EscrowClient, EscrowLedger
-from agentbus.market._codec import encode
+from agentbus.market._agreement_codec import encode
 from agentbus.market.agreements import Acceptance, Approval, Demand, Escrowed, Offer, Ruling, Usage
 from agentbus.market.escrow._codec import EscrowReply
 from agentbus.security.approvals import AnswerRequest, ApprovalDecided, ApprovalOutcome, Approvals, verified_answer

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from agentbus import Node
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Ed25519, Folder, InBucket, Log, Reader, verify
-from agentbus.ledger._disk_files import LogDirectory
+from agentbus.ledger._log_directory import LogDirectory
+from agentbus.ledger._log_store import LogStore
 from agentbus.ledger._merkle import leaf_hash, root_of, verify_consistency, verify_inclusion
-from agentbus.ledger._store import LogStore
 from agentbus.testing import Simulation
 from tests.ledger.logs import LOG, LOG_KEY, entries, write, written
 
@@ -132,7 +132,7 @@ def test_what_a_checkpoint_tells_of_stays_until_the_full_tile_is_there(
         assert told == (set(sizes) if size < 256 else set())
         assert verify(folder, [LOG_KEY]).ok
     assert [path.name for path in folder.glob("tile/*/*.p/*") if path.name != "1"] == ["44", "44"]
-    monkeypatch.setattr("agentbus.ledger._log.PAST_BYTES", 100)
+    monkeypatch.setattr("agentbus.ledger._log_writer.PAST_BYTES", 100)
     write(folder, entries(1, 300))
     assert {path.name for path in folder.glob("tile/0/001.p/*")} == {"45"}, "they are bounded"
 
@@ -315,7 +315,7 @@ async def test_whoever_gives_up_waiting_breaks_nothing(tmp_path: Path) -> None:
 
 
 async def test_what_waits_for_a_checkpoint_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.ledger._log.MAX_FILLED", 4)
+    monkeypatch.setattr("agentbus.ledger._log_writer.MAX_FILLED", 4)
     store = Folder(tmp_path / "log", sync=False)
     await store.open()
     log = Log(store, LOG)

@@ -8,7 +8,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from agentbus.ledger._machine import (
+from agentbus.ledger._merkle import consistency_ranges, leaf_hash, range_hash, root_of
+from agentbus.ledger._signed_checkpoints import Checkpoint
+from agentbus.ledger._witness_machine import (
     MAX_EVIDENCE,
     Cosign,
     Effect,
@@ -18,8 +20,6 @@ from agentbus.ledger._machine import (
     StoreEvidence,
     WitnessMachine,
 )
-from agentbus.ledger._merkle import consistency_ranges, leaf_hash, range_hash, root_of
-from agentbus.ledger._signed_checkpoints import Checkpoint
 
 ORIGIN = "example.org/log"
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import COSIGNATURE, Checkpoint, Ed25519, Key, Note, Signing, is_fork, open_checkpoint
 from agentbus.ledger._signed_checkpoints import NoteSignature, cosign, sign
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 from tests.ledger.logs import LOG, LOG_KEY, ONE, ONE_KEY, TWO_KEY
 
 # The note and key of the documentation of Go's sumdb/note.

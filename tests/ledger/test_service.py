@@ -33,9 +33,9 @@ from agentbus.ledger import (
     verify,
 )
 from agentbus.ledger._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
+from agentbus.ledger._log_store import LogStore
+from agentbus.ledger._merkle_tiles import decode_bundle
 from agentbus.ledger._signed_checkpoints import Checkpoint, cosign, open_checkpoint, sign
-from agentbus.ledger._store import LogStore
-from agentbus.ledger._tiles import decode_bundle
 from agentbus.runtime import _agent_runner as cell
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Transport

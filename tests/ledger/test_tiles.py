@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import LedgerInvalid
 from agentbus.ledger._merkle import leaf_hash, root_of
-from agentbus.ledger._tiles import (
+from agentbus.ledger._merkle_tiles import (
     BUNDLE,
     Tail,
     TileAddress,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from agentbus import Node
-from agentbus.load._targets import ResponderCounter
+from agentbus.load._request_targets import ResponderCounter
 from agentbus.messaging._request_call import RequestCall
 from agentbus.messaging._serialization import Frame
 

@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from agentbus.load._thresholds import read_condition, read_limit
+from agentbus.load._pass_fail_thresholds import read_condition, read_limit
 
 
 @dataclass

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load._latency import GATHERED, Latencies, Seconds
+from agentbus.load._latency_histograms import GATHERED, Latencies, Seconds
 
 
 def test_percentiles_are_right_to_three_digits() -> None:

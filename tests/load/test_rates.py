@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.load._send_rates import SendRate, read_rate, steady
+from agentbus.load._send_rate_profiles import SendRate, read_rate, steady
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load._bottleneck import EventBacklog, GeneratorStrain, LoadSymptoms, judge
+from agentbus.load._bottleneck_diagnosis import EventBacklog, GeneratorStrain, LoadSymptoms, judge
 
 
 def signs(

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError, SchemaMismatch
 from agentbus.market import Reason, Refusal, Tick
-from agentbus.market import _codec as codec
+from agentbus.market import _agreement_codec as codec
 from agentbus.market.agreements import (
     GRACE_S,
     Acceptance,

@@ -26,8 +26,8 @@ from agentbus.errors import (
 from agentbus.messaging._batching import FRAME_BYTES, MessageBatch
 from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
-from agentbus.messaging._port import Port
 from agentbus.messaging._port_base import MAX_LANES
+from agentbus.messaging._sending_port import Port
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, decode_frame, encode_frame, full_name, to_failure
 from agentbus.transports._interface import FrameGuard, Opened, Transport
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport

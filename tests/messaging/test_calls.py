@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from agentbus.errors import Busy, Closed, DeadlineExceeded, HandlerFailed, NoResponders, SchemaMismatch
-from agentbus.messaging._call_registry import CallRegistry, GatherCall, Replies, Reply, RequestCall, parse_reply
 from agentbus.messaging._deadline_queue import DeadlineQueue
+from agentbus.messaging._pending_calls import CallRegistry, GatherCall, Replies, Reply, RequestCall, parse_reply
 from agentbus.messaging._serialization import FAILURE_TYPE, Frame, full_name, to_failure
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 

@@ -10,7 +10,7 @@ import pytest
 from agentbus import Agent, Context, Message, Node, cooperative, on, rpc
 from agentbus.errors import Busy, HandlerFailed
 from agentbus.messaging._budget_references import Payment
-from agentbus.messaging._cause_history import (
+from agentbus.messaging._causality_log import (
     KEPT,
     LEFT_TYPE,
     MOST,

@@ -10,7 +10,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 
 from agentbus import Agent, Backoff, cooperative, on, rpc
 from agentbus.conversations import Ask, Model, Part, tool
-from agentbus.conversations._chat_values import Usage
+from agentbus.conversations._chat_types import Usage
 
 
 async def scripted(messages, tools):

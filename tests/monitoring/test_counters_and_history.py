@@ -9,7 +9,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, HandlerFailed, Node, Supervision, rpc
 from agentbus.conversations import Ask, Part
 from agentbus.errors import Unauthorized
-from agentbus.messaging._history import follow_history, history_spec
+from agentbus.messaging._realm_event_history import follow_history, history_spec
 from agentbus.observability._counters import Backlog
 from agentbus.security.realm import _permissions
 from agentbus.testing import Simulation

@@ -16,7 +16,7 @@ import structlog
 
 from agentbus.observability import _log_setup as logs
 from agentbus.observability._loggers import get_logger, traced
-from agentbus.observability._terminal import (
+from agentbus.observability._terminal_escaping import (
     json_text,
     listed_name,
     printable,

@@ -111,7 +111,7 @@ PAGES: Mapping[str, Page] = {
         "Context",
         (
             "agentbus:Context",
-            "agentbus.agents._requests:Speaker",
+            "agentbus.agents._request_and_gather:Speaker",
             "agentbus:Delivery",
             "agentbus:Reply",
             "agentbus:Replies",

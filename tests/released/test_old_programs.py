@@ -16,7 +16,7 @@ import agentbus.learning, agentbus.market.escrow, agentbus.testing
 
 assert agentbus.learning.rules is agentbus.learning._aggregation_rules
 assert agentbus.runtime.node.Node is agentbus.Node
-assert agentbus.bidding.contracts is agentbus.bidding._contracts
+assert agentbus.bidding.contracts is agentbus.bidding._awarded_jobs
 assert agentbus.observability.logs is agentbus.observability._log_setup
 assert agentbus.testing.virtual_time is agentbus.testing._virtual_time
 assert callable(agentbus.market.escrow.audit)

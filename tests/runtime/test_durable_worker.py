@@ -19,7 +19,7 @@ from agentbus.errors import (
     SubjectError,
 )
 from agentbus.messaging._durable_streams import DEAD_ATTEMPTS, DEAD_BEHAVIOR, DEAD_REASON, DEAD_SEQUENCE
-from agentbus.messaging._large_send import MOST
+from agentbus.messaging._large_message_sender import MOST
 from agentbus.testing import Simulation
 from agentbus.transports._interface import ConsumerSpec, Job
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport

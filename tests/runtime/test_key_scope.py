@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Busy, DeadlineExceeded, HandlerFailed, Node, Supervision, on_start, rpc
 from agentbus.errors import DefinitionError, StorageFailed, StorageFull, Unauthorized
 from agentbus.storage import Bucket
-from agentbus.storage.leases._locks import _canonical
+from agentbus.storage.leases._rpc_key_locks import _canonical
 from agentbus.testing import Simulation
 from tests.nats_server import NatsServer
 from tests.security.realms.world import World

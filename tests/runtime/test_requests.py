@@ -25,7 +25,7 @@ from agentbus.errors import (
     SubjectError,
     TooFewReplies,
 )
-from agentbus.messaging._large_send import MOST
+from agentbus.messaging._large_message_sender import MOST
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.wire import wire

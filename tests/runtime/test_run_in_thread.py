@@ -7,7 +7,7 @@ import threading
 
 from agentbus import Agent, Context, Node, Supervision, every
 from agentbus.errors import AgentStopped
-from agentbus.runtime._run import host
+from agentbus.runtime._run_entry_point import host
 
 
 class Brief(Agent):

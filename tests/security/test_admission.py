@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 from agentbus.security.admission import (
     Admission,
     Admitted,

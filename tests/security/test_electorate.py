@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from agentbus.errors import Refused, Unauthorized
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 from agentbus.security.admission import Admitted, AllOf, Application, Declined, Probation, Quota, vouch
 from agentbus.security.electorate import (
     Electorate,

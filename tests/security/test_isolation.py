@@ -10,7 +10,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
 from agentbus.limits import Rate
-from agentbus.security._graylist_sampling import EVERY_US, FORGERIES, GraylistSampler
+from agentbus.security._graylist_flood_check import EVERY_US, FORGERIES, GraylistSampler
 from agentbus.security.scores import Level, Parameter, ScoreConfig, Scorekeeper
 from tests.virtual_loop import run_virtually
 

@@ -8,8 +8,8 @@ from agentbus import Agent, Context, Node, on
 from agentbus.errors import Unauthorized
 from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import Guard
+from agentbus.security import _replay_claim_pages as pages_module
 from agentbus.security import _replay_claim_store as positions_module
-from agentbus.security import _replay_pages as pages_module
 from agentbus.transports._interface import Transport
 from examples.climate.v1.climate_pb2 import Alarm
 from tests.waiting import until

@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import StorageFailed
-from agentbus.security import _replay_pages as module
+from agentbus.security import _replay_claim_pages as module
+from agentbus.security._replay_claim_pages import MAX_STREAMS, PAGE_BYTES, Page, SharedPage
 from agentbus.security._replay_claims import ClaimVerdict
-from agentbus.security._replay_pages import MAX_STREAMS, PAGE_BYTES, Page, SharedPage
 
 HANDLED = (ClaimVerdict.FIRST, ClaimVerdict.AGAIN)
 

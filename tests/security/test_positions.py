@@ -10,9 +10,9 @@ import pytest
 
 from agentbus.errors import AgentBusError, StorageFailed
 from agentbus.security import _replay_claim_store as module
+from agentbus.security._replay_claim_pages import Page
 from agentbus.security._replay_claim_store import ClaimStore, PendingDelivery, page_of
 from agentbus.security._replay_claims import Claims, ClaimVerdict
-from agentbus.security._replay_pages import Page
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
 from tests.waiting import until

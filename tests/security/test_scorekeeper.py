@@ -10,7 +10,7 @@ from agentbus import Agent, Context, Node, Supervision, cooperative, on
 from agentbus.faults import LYING, MISBEHAVING, Fault
 from agentbus.limits import BROKEN, FLOOD, INVALID, KEPT, Watcher
 from agentbus.membership import Membership, local
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 from agentbus.security.electorate import Electorate, EpochSet, Seat, signed_epoch_set
 from agentbus.security.scores import Level, Parameter, ScoreConfig, Scorekeeper
 from agentbus.testing import Simulation

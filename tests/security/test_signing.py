@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import Unauthorized
 from agentbus.security import KeyPair, verified
-from agentbus.security._signed_frames import DOMAIN, MAX_ENROLMENT, OVERHEAD, Header, packed, parsed, signable
+from agentbus.security._signed_frame_format import DOMAIN, MAX_ENROLMENT, OVERHEAD, Header, packed, parsed, signable
 
 PAIR = KeyPair(bytes(32))
 U64 = st.integers(0, 2**64 - 1)

@@ -12,7 +12,7 @@ from agentbus.faults import LYING, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
 from agentbus.peers import Standing
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 from agentbus.security.admission import Admitted, Application, Quota, vouch
 from agentbus.security.electorate import Electorate, Register
 from agentbus.testing import Simulation

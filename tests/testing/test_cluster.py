@@ -10,7 +10,7 @@ import pytest
 from agentbus.errors import ServerFailed
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._transport import NatsTransport
 
 

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from agentbus.errors import ServerFailed
-from agentbus.transports.embedded._server import EmbeddedServer, ServerAddress, acquire
+from agentbus.transports.embedded._shared_server import EmbeddedServer, ServerAddress, acquire
 
 
 def tell(**what: object) -> None:

@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from agentbus.transports.embedded._server import ServerAddress
+from agentbus.transports.embedded._shared_server import ServerAddress
 
 SCRIPT = Path(__file__).with_name("server_user.py")
 

@@ -12,7 +12,7 @@ import pytest
 from agentbus.errors import Closed, NotConnected, StorageFailed
 from agentbus.transports._interface import ConsumerSpec, Job, Stored, StreamLimits, StreamSpec
 from agentbus.transports.nats import _pull_consumer as nats_consumer
-from agentbus.transports.nats._protocol import unsub_line
+from agentbus.transports.nats._protocol_parser import unsub_line
 from agentbus.transports.nats._pull_consumer import acknowledgement
 from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer

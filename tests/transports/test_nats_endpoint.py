@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus.errors import ConfigurationError, UnknownScheme
-from agentbus.transports.nats._endpoint import EndpointServer, servers
+from agentbus.transports.nats._broker_url import EndpointServer, servers
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
 
 

@@ -11,8 +11,8 @@ import structlog
 from agentbus.errors import NotConnected, PayloadTooLarge, SubjectError
 from agentbus.transports._interface import Headers, LinkState
 from agentbus.transports.nats import _connection as nats_link
-from agentbus.transports.nats._api_requests import ApiOutcome
 from agentbus.transports.nats._connection import HIGH_WATER, SLICE_S, WRITE_LIMIT, NatsConnection
+from agentbus.transports.nats._jetstream_api_requests import ApiOutcome
 from agentbus.transports.nats._subscriptions import NatsSubscription
 from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer

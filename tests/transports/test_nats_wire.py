@@ -13,7 +13,7 @@ from nats.protocol.parser import Parser
 
 from agentbus.errors import ConfigurationError, SubjectError
 from agentbus.transports._interface import NO_RESPONDERS, Headers
-from agentbus.transports.nats._protocol import (
+from agentbus.transports.nats._protocol_parser import (
     MAX_LINE,
     ParserSubscription,
     ProtocolParser,

@@ -16,8 +16,8 @@ import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._guardian_launcher import find_server
-from agentbus.transports.embedded._server import ServerOptions, acquire, acquire_url
 from agentbus.transports.embedded._server_guardian import GRACE_S
+from agentbus.transports.embedded._shared_server import ServerOptions, acquire, acquire_url
 from tests.transports.server_world import (
     alive,
     end_all,

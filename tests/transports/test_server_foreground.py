@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.embedded._config import ServerOptions, server_folder
 from agentbus.transports.embedded._foreground_server import ServerCredentials, serve
-from agentbus.transports.embedded._server import acquire
+from agentbus.transports.embedded._shared_server import acquire
 from tests.transports.server_world import alive, end_all, kill, talk, until, works
 
 

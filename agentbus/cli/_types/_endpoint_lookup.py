@@ -14,10 +14,10 @@ from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, RequestF
 from agentbus.messaging._serialization import full_name as name_of
 from agentbus.runtime._node import Node
 
-from .._connection import own_name
+from .._broker_connection import own_name
 from .._error_output import UsageError
-from ._registry import KnownTypes, only
-from ._type_descriptions import described_by, learn_signed
+from ._message_type_registry import KnownTypes, only
+from ._remote_type_resolver import described_by, learn_signed
 
 DISCOVERY_S = 1.0
 """Seconds to wait for discovery replies."""

@@ -19,13 +19,13 @@ from agentbus._subjects import type_name
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._inbound_message import PART, PARTS, header, is_json
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
-from agentbus.observability._terminal import json_text, printable, printable_lines
+from agentbus.observability._terminal_escaping import json_text, printable, printable_lines
 from agentbus.transports._interface import Headers
 
-from ._registry import KnownTypes
+from ._message_type_registry import KnownTypes
 
 if TYPE_CHECKING:
-    from .._frame_signatures import SignatureStatus
+    from .._signature_verification import SignatureStatus
 
 
 Field = tuple[int, str, int | float | str]

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 from agentbus._subjects import check_name
 
 from .. import _output as output
+from .._broker_connection import a_node
 from .._common_options import Subcommand, add_link, add_subcommands, blocking
-from .._connection import a_node
 
 if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
     from agentbus.conversations.budgets import BudgetInfo

@@ -27,17 +27,17 @@ from agentbus._inspection._discovery import ServiceEndpoint
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
 from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
-from agentbus.observability._terminal import json_text
+from agentbus.observability._terminal_escaping import json_text
 from agentbus.transports._interface import Headers
 
 from .. import _output as output
+from .._cancellable_request import NAME, RequesterNode, asker, parts_of
 from .._common_options import add_link, add_types, count, read_json, seconds
 from .._error_output import UsageError
-from .._framed_request import NAME, RequesterNode, asker, parts_of
-from .._input import read_json_input
+from .._input_reading import read_json_input
 from .._types._endpoint_lookup import endpoint_of, link_of
 from .._types._message_decoding import as_text
-from .._types._registry import KnownTypes, load_types
+from .._types._message_type_registry import KnownTypes, load_types
 
 TIMEOUT_S = 5.0
 

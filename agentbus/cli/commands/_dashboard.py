@@ -17,10 +17,10 @@ from typing import Any
 from agentbus.errors import ConfigurationError
 
 from .. import _output as output
+from .._broker_connection import a_node
 from .._common_options import add_link, add_types, port
-from .._connection import a_node
 from .._error_output import UsageError
-from .._types._registry import load_types
+from .._types._message_type_registry import load_types
 
 PORT = 8470
 
@@ -71,7 +71,7 @@ def _approval_options(arguments: Namespace) -> dict[str, Any]:
     try:
         from agentbus.security import KeyPair
 
-        from ._approve._approvals import load_signer, request_text
+        from ._approve._list_and_answer import load_signer, request_text
     except ConfigurationError:
         if arguments.key:
             raise

@@ -25,7 +25,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from agentbus._inspection._dead_letters import all_letters, durable_of
-from agentbus.declared._codec import DescribeTypes, TypeDescriptions
+from agentbus.declared._type_description_replies import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
 from agentbus.messaging._inbound_message import is_json
@@ -33,13 +33,13 @@ from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 
 from .. import _output as output
+from .._broker_connection import START_S, own_name
 from .._common_options import add_link, add_types, count
-from .._connection import START_S, own_name
 from .._error_output import UsageError, printable
 from .._types._endpoint_lookup import link_of
 from .._types._message_decoding import DecodedMessage, fields_of, open_body, type_in
-from .._types._registry import KnownTypes, load_types
-from .._types._type_descriptions import ANSWER_S, described_by, search_type
+from .._types._message_type_registry import KnownTypes, load_types
+from .._types._remote_type_resolver import ANSWER_S, described_by, search_type
 
 COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
 
@@ -111,7 +111,7 @@ async def show(arguments: Namespace) -> None:
     known.add_own()
     look = None
     if arguments.identity is not None:
-        from .._frame_signatures import CapturedFrameVerifier
+        from .._signature_verification import CapturedFrameVerifier
 
         look = partial(CapturedFrameVerifier(arguments.identity).look, at_s=letter.time_s)
     seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]

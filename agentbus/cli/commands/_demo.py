@@ -17,7 +17,7 @@ from collections.abc import Callable
 from importlib.util import find_spec
 
 from agentbus.demos import NUMPY
-from agentbus.demos.shuttle._options import add_options, check
+from agentbus.demos.shuttle._cli_options import add_options, check
 
 from .._error_output import UsageError
 

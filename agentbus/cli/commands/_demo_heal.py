@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.demos.selfhealing._options import add_options, check
+from agentbus.demos.selfhealing._cli_options import add_options, check
 
 from ._demo import accept
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.demos.learn._options import add_options, check
+from agentbus.demos.learn._cli_options import add_options, check
 
 from ._demo import accept
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.demos.team._options import add_options, check
+from agentbus.demos.team._cli_options import add_options, check
 
 from .._error_output import UsageError
 

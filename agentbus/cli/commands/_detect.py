@@ -38,8 +38,8 @@ from agentbus.detection.tables import (
     encoding_of,
     marked_encoding,
 )
-from agentbus.detection.tables._formats import START_BYTES, check_is_text
-from agentbus.observability._terminal import json_text
+from agentbus.detection.tables._binary_file_detection import START_BYTES, check_is_text
+from agentbus.observability._terminal_escaping import json_text
 
 from .. import _output as output
 from .._error_output import UsageError

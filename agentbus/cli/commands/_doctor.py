@@ -21,16 +21,16 @@ from agentbus import __version__
 from agentbus._inspection._discovery import Census, read_services
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
+from agentbus.messaging._durable_stream_monitor import removal_command, set_by_older_node
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
-from agentbus.messaging._history import history_spec
-from agentbus.messaging._stream_monitor import removal_command, set_by_older_node
+from agentbus.messaging._realm_event_history import history_spec
 from agentbus.observability import _log_setup as logs
-from agentbus.observability._terminal import shell_command
+from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
 
+from .._broker_connection import linked, own_name
 from .._common_options import add_link, seconds
-from .._connection import linked, own_name
 from .._error_output import UsageError, printable
 from .._output import line, note, record
 
@@ -104,8 +104,8 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
 
 async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnosis]:
     from agentbus.security.enroller._stream_specs import stream_specs
-    from agentbus.security.realm._folder import RealmFolder
-    from agentbus.security.realm._server_updates import OPERATOR_NODE, connect_as, server_drift
+    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as, server_drift
 
     logs.configure("error")
     if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():

@@ -25,12 +25,12 @@ from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
 from agentbus.healing._codec import HealingAction, PlanReply, PlanRequest
 from agentbus.messaging._inbound_message import foreign_error
 from agentbus.messaging._serialization import full_name
-from agentbus.runtime._identity_protocol import NodeIdentity
+from agentbus.runtime._node_identity_interface import NodeIdentity
 from agentbus.transports._interface import StoredMessage
 
 from .. import _output as output
+from .._broker_connection import linked
 from .._common_options import add_link, seconds
-from .._connection import linked
 from .._error_output import UsageError, printable
 
 TIMEOUT_S = 5.0

@@ -10,8 +10,8 @@ from argparse import ArgumentParser, Namespace
 from dataclasses import asdict
 
 from .. import _output as output
+from .._broker_connection import a_node
 from .._common_options import Subcommand, add_link, add_subcommands, blocking, seconds
-from .._connection import a_node
 
 NUMBERS = ("CALL", "PART", "BYTE", "CREDIT")
 COLUMNS = ("AGENT", "BEHAVIOR", "REQUEST", *NUMBERS, "ACCOUNT", "DESCRIPTION")

@@ -27,13 +27,13 @@ from agentbus.runtime._node import Node
 from .._common_options import Subcommand, add_subcommands, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
-from ._realm._realm_sync import pushed, take_over
+from ._realm._server_sync import pushed, take_over
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import Credentials
-    from agentbus.security._keys import KeyPair
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security._nkeys import KeyPair
     from agentbus.security.realm._identity_issuer import Wanted
+    from agentbus.security.realm._operator_folder import RealmFolder
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -83,7 +83,7 @@ def _file(parser: ArgumentParser) -> None:
 
 
 def _new(arguments: Namespace) -> int:
-    from agentbus.security._keys import KeyPair
+    from agentbus.security._nkeys import KeyPair
 
     pair = KeyPair.create()
     pair.save(arguments.file)
@@ -93,7 +93,7 @@ def _new(arguments: Namespace) -> int:
 
 def _show(arguments: Namespace) -> int:
     from agentbus.security._credentials import Credentials, read_secret
-    from agentbus.security._keys import KeyPair
+    from agentbus.security._nkeys import KeyPair
 
     text = read_secret(arguments.file, "agentbus identity new makes one")
     if not text.lstrip().startswith("{"):
@@ -170,7 +170,7 @@ def _request_words(parser: ArgumentParser) -> None:
 
 def _request(arguments: Namespace) -> int:
     from agentbus.security._credentials import Credentials
-    from agentbus.security._keys import KeyPair
+    from agentbus.security._nkeys import KeyPair
     from agentbus.security.enroller._one_time_tokens import write_application
 
     pair, realm = KeyPair.load(arguments.key), Credentials.load(arguments.joiner).realm.realm
@@ -181,7 +181,7 @@ def _request(arguments: Namespace) -> int:
 
 
 def _asked(wanted: Wanted, realm: str) -> dict[str, Any]:
-    from agentbus.security._keys import public_nkey
+    from agentbus.security._nkeys import public_nkey
 
     return {
         "realm": realm,
@@ -271,7 +271,7 @@ def _enroll_words(parser: ArgumentParser) -> None:
 
 def _enroll(arguments: Namespace) -> int:
 
-    from agentbus.security._keys import KeyPair
+    from agentbus.security._nkeys import KeyPair
 
     by_hand, over_bus = arguments.realm_dir is not None, arguments.joiner is not None
     if by_hand == over_bus:
@@ -297,7 +297,7 @@ def _enroll(arguments: Namespace) -> int:
             pair.save(pending)
 
     if by_hand:
-        from agentbus.security.realm._folder import RealmFolder
+        from agentbus.security.realm._operator_folder import RealmFolder
 
         realm = RealmFolder(arguments.realm_dir)
         realm.check(wanted)
@@ -346,7 +346,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
 
     from agentbus.security._credentials import Credentials, read_secret
     from agentbus.security._enrolment_renewal import NewcomerEvidence, join
-    from agentbus.security._identity import Identity
+    from agentbus.security._node_credential_rotation import Identity
     from agentbus.security.admission import Challenge
     from agentbus.security.enroller._one_time_tokens import read_token, read_voucher
 
@@ -375,8 +375,8 @@ def _rotate(arguments: Namespace) -> int:
 
     from agentbus.security._credentials import Credentials
     from agentbus.security._enrolment_renewal import renewed
-    from agentbus.security._identity import Identity
-    from agentbus.security._keys import KeyPair
+    from agentbus.security._nkeys import KeyPair
+    from agentbus.security._node_credential_rotation import Identity
 
     held, fresh = Credentials.load(arguments.file), KeyPair.create()
     logs.configure("error")
@@ -411,7 +411,7 @@ def _revoke_words(parser: ArgumentParser) -> None:
 def _revoke(arguments: Namespace) -> int:
 
     from agentbus.security._credentials import Credentials
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
     path = Path(arguments.who)
     realm = RealmFolder(arguments.realm_dir)
@@ -435,7 +435,7 @@ def _revoke(arguments: Namespace) -> int:
 
 def _keys_of(realm: RealmFolder, who: str) -> list[str]:
     """Return the given public key, or all keys of the given node. Raises `ConfigurationError`."""
-    from agentbus.security._keys import Kind, key_of, public_nkey
+    from agentbus.security._nkeys import Kind, key_of, public_nkey
     from agentbus.security.realm._registry_file import read_books
 
     books = read_books(realm.enroller)

@@ -10,7 +10,7 @@ from argparse import ArgumentParser, Namespace
 
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
-from agentbus.runtime._run import host, on_best_loop
+from agentbus.runtime._run_entry_point import host, on_best_loop
 
 from .._common_options import add_link
 from ._run import LEVELS

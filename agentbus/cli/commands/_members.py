@@ -18,8 +18,8 @@ from agentbus.membership._codec import MembersRequest, read_members
 from agentbus.membership._model import Word
 from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
 
+from .._broker_connection import linked
 from .._common_options import add_link, seconds
-from .._connection import linked
 from .._output import LiveTable
 
 TIMEOUT_S = 2.0

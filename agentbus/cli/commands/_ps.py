@@ -15,8 +15,8 @@ from typing import Any
 from agentbus._inspection._discovery import Census, Service, gaps, read_services
 from agentbus._inspection._queries import CommandConnection
 
+from .._broker_connection import linked
 from .._common_options import REALM, add_link, seconds
-from .._connection import linked
 from .._output import LiveTable, note
 
 TIMEOUT_S = 2.0

@@ -21,12 +21,12 @@ from agentbus.agents._agent import Agent, default_name_of
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
-from agentbus.runtime._run import host, on_best_loop
+from agentbus.runtime._run_entry_point import host, on_best_loop
 
 from .._common_options import add_link, port, seconds
 from .._error_output import UsageError
 from .._output import record
-from .._user_imports import check_here, import_here, module_of
+from .._user_module_imports import check_here, import_here, module_of
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}

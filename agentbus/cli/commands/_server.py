@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 
 from agentbus.errors import ServerFailed
 from agentbus.observability import _log_setup as logs
-from agentbus.observability._terminal import shell_word
+from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
-from agentbus.runtime._run import until_stopped
+from agentbus.runtime._run_entry_point import until_stopped
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder
 from agentbus.transports.embedded._foreground_server import ForegroundServer, serve
 from agentbus.transports.embedded._server_guardian import free_port, listen_once
@@ -30,7 +30,7 @@ from .._output import note
 from ._realm._init_options import add_founding, check_founded, demands_of, files_of, given, layout_of
 
 if TYPE_CHECKING:
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
 LOOPBACK = ("127.", "::1", "localhost")
 SETTLED = "These options work as in agentbus realm init. They do not change an existing realm."
@@ -190,9 +190,9 @@ def serve_secure(arguments: Namespace) -> int:
 
 def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     from agentbus.security.realm._creation import create
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_config import ServerLimits
-    from agentbus.security.realm._state import REALM
+    from agentbus.security.realm._state_file import REALM
 
     where = folder / "realm"
     if (where / REALM).exists():
@@ -224,9 +224,9 @@ def _warn(realm: RealmFolder) -> None:
 
 
 async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
-    from agentbus.security._identity import Identity
+    from agentbus.security._node_credential_rotation import Identity
     from agentbus.security.enroller._service import Enroller
-    from agentbus.security.realm._folder import ENROLLER
+    from agentbus.security.realm._operator_folder import ENROLLER
     from agentbus.security.realm._server_process import serve_realm
 
     logs.configure("warning")

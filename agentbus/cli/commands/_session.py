@@ -18,15 +18,15 @@ from typing import TYPE_CHECKING
 
 from agentbus._subjects import check_name
 from agentbus.errors import AgentNotFound
-from agentbus.observability._terminal import listed_name
+from agentbus.observability._terminal_escaping import listed_name
 
 from .. import _output as output
+from .._broker_connection import a_node
 from .._common_options import Subcommand, add_link, add_subcommands, blocking
-from .._connection import a_node
 from .._error_output import printable
 
 if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
-    from agentbus.conversations._chat_values import Said
+    from agentbus.conversations._chat_types import Said
 
 COLUMNS = ("AGENT", "SESSION", "BYTES", "USED")
 

@@ -23,15 +23,15 @@ from agentbus.errors import DeadlineExceeded
 from agentbus.transports._interface import Headers
 
 from .. import _output as output
+from .._broker_connection import linked
 from .._common_options import add_link, add_types, count, seconds
-from .._connection import linked
 from .._error_output import printable
 from .._types._message_decoding import DecodedMessage, open_body
-from .._types._registry import KnownTypes, load_types
-from .._types._type_descriptions import TypeResolver
+from .._types._message_type_registry import KnownTypes, load_types
+from .._types._remote_type_resolver import TypeResolver
 
 if TYPE_CHECKING:
-    from .._frame_signatures import CapturedFrameVerifier
+    from .._signature_verification import CapturedFrameVerifier
 
 
 WAITING = 10_000
@@ -106,7 +106,7 @@ async def tap(arguments: Namespace) -> None:
 def _onlooker(arguments: Namespace) -> CapturedFrameVerifier | None:
     if arguments.identity is None:
         return None  # Without an identity, the extra `security` is not needed.
-    from .._frame_signatures import CapturedFrameVerifier
+    from .._signature_verification import CapturedFrameVerifier
 
     return CapturedFrameVerifier(arguments.identity)
 

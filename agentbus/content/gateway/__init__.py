@@ -1,7 +1,7 @@
 """A trustless IPFS gateway, which serves public content over HTTP.
 
-`_request` parses a request, `_path_resolution` finds its blocks, and `_response` builds the response. `_server` runs
-the HTTP server.
+`_request_parsing` parses a request, `_path_resolution` finds its blocks, and `_response` builds the response. `_server`
+runs the HTTP server.
 
 It needs the extra ``web``: ``pip install 'agentbus-network[web]'``.
 """

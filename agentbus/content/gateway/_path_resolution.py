@@ -12,12 +12,12 @@ from sqlite3 import Connection
 from typing import NamedTuple
 
 from ...errors import ContentInvalid
-from .._access import holding
+from .._access_checks import holding
 from .._cid import RAW, Cid, shown
-from .._dag import DagNode, NodeKind, read_node
+from .._dag_pb import DagNode, NodeKind, read_node
 from .._folder_dag import FolderWalk
 from ..store import BlockStore
-from ._request import GatewayRefusal, GatewayRequest, Scope
+from ._request_parsing import GatewayRefusal, GatewayRequest, Scope
 
 MOST_LEFT = 1 << 18
 """The maximum number of blocks that wait to be sent. Content from agentbus has a few thousand per level."""

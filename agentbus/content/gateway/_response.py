@@ -13,7 +13,7 @@ from urllib.parse import quote
 from .._car import frame, write_header
 from .._cid import write_number
 from ._path_resolution import PublicBlocks, ResolvedPath, find, walk
-from ._request import CAR_TYPE, PROBE, RAW_TYPE, GatewayRequest
+from ._request_parsing import CAR_TYPE, PROBE, RAW_TYPE, GatewayRequest
 
 PIECE = 1 << 18
 """Small blocks are joined into chunks of this many bytes."""

@@ -21,7 +21,7 @@ from ...errors import AgentBusError
 from ...observability._loggers import get_logger
 from ..store import BlockStore
 from ._path_resolution import PublicBlocks
-from ._request import GatewayRefusal, read_request
+from ._request_parsing import GatewayRefusal, read_request
 from ._response import GatewayResponse, answer
 
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ...errors import ContentInvalid
 from .._cid import RAW, Cid
-from .._dag import NodeKind, read_node
+from .._dag_pb import NodeKind, read_node
 from .._folder_dag import FolderWalk
 from ._signed_statements import OriginClaim
 

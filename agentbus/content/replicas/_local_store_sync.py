@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from ..store import BlockStore
 from ._local_inventory import LocalInventory
-from ._local_store import ReplicaStore
 from ._machine import ReplicationMachine
 from ._model import Changes, Item, ReplicaState
+from ._replica_store import ReplicaStore
 
 SLICE = 200
 """The number of items to process before yielding to the event loop."""

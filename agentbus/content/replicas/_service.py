@@ -11,16 +11,16 @@ from typing import Any
 
 from ...errors import AgentBusError, Closed, ContentNotFound
 from ...messaging._inbound_message import Inbound
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
 from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange
+from ._bus_messaging import ReplicaProtocol
 from ._local_inventory import LocalInventory
 from ._local_store_sync import StoreSync
 from ._machine import ReplicationMachine
 from ._model import Adopt, Effect, InventoryQuery, Item, ReplicaRequest, ReplicaShortage, Report
-from ._protocol import ReplicaProtocol
 
 COPIES_AT_ONCE = 4
 """The number of replicas that are fetched concurrently."""

@@ -12,19 +12,19 @@ from pathlib import Path
 
 from ...errors import Closed, ContentFailed, ContentStoreFull
 from .._cid import Buffer, Cid
+from . import _disk_space, _machine_info, _provenance_table
 from . import _garbage_collection as collecting
-from . import _host, _space, _statements
-from . import _trees as trees
-from ._connections import INHERITED
+from . import _tree_table as trees
+from ._content_removal import Removal, withdraw, withdrawn
+from ._disk_space import DiskReserve
 from ._eviction import AccessTimes, Evictor
+from ._group_commit_writer import StoreParts, StoreWriter
 from ._index import Index
-from ._leases import StoreLeases
-from ._removal import Removal, withdraw, withdrawn
+from ._integrity_check import Verification, state_warnings, verify
+from ._process_leases import StoreLeases
 from ._segments import BlockLocation, Descriptor, Segments, failing
-from ._space import DiskReserve
-from ._trees import RECOVERED, Tree
-from ._verification import Verification, state_warnings, verify
-from ._writer import StoreParts, StoreWriter
+from ._sqlite_connections import INHERITED
+from ._tree_table import RECOVERED, Tree
 
 SMALLEST, LARGEST = 1 << 20, 256 << 20
 """The bounds of a segment's size in bytes. Between them, a segment has a sixteenth of the store's limit."""
@@ -71,13 +71,13 @@ class BlockStore:
         self._segments = Segments(folder / "segments")
         self._segment_size = min(max(limit // 16, SMALLEST), LARGEST)
         with failing(self.folder), ExitStack() as opened:
-            self._why_read_only = _host.why_read_only(folder)
+            self._why_read_only = _machine_info.why_read_only(folder)
             self.read_only = bool(self._why_read_only)
             if self.read_only:
                 next((folder / "segments").iterdir(), None)  # a user without access is refused here
             else:
                 (folder / "segments").mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._network = _host.network_file_system(folder)
+            self._network = _machine_info.network_file_system(folder)
             self._leases = StoreLeases(folder, network=bool(self._network), read_only=self.read_only)
             opened.callback(self._leases.close)
             index = partial(Index, folder / "index.db", read_only=self.read_only, shared=self._leases.is_shared())
@@ -299,12 +299,12 @@ class BlockStore:
 
     def statements(self, *, root: Cid | None = None, realm: str | None = None) -> Iterator[tuple[Cid, bytes]]:
         """The provenance statements about one root or about all, oldest first, each with its root."""
-        return _statements.listed(self._index, root, realm)
+        return _provenance_table.listed(self._index, root, realm)
 
     def add_statements(self, root: Cid, realm: str, envelopes: Sequence[bytes]) -> None:
         """Stores further statements that came with a fetched copy."""
         self._check_writable()
-        _statements.add(self._index, root, realm, envelopes)
+        _provenance_table.add(self._index, root, realm, envelopes)
 
     def is_damaged(self, tree: Tree) -> bool:
         """Whether blocks of a tree were found damaged, and forgotten, since it was complete."""
@@ -367,7 +367,7 @@ class BlockStore:
 
     def are_kept(self, cids: Sequence[Cid]) -> list[bool]:
         """For each block, whether the store has it and would not evict it."""
-        return _space.are_kept(self._index, self._leases.current(), self._now_us(), cids)
+        return _disk_space.are_kept(self._index, self._leases.current(), self._now_us(), cids)
 
     def make_room_for(self, path: Path, size: int) -> None:
         """Evicts copies if `size` bytes at a path outside the store would leave the store's disk low on space."""

@@ -8,11 +8,11 @@ from contextlib import suppress
 
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Cid
+from ._disk_space import DiskMonitor, DiskReserve, evictable_bytes
 from ._garbage_collection import Collection, reclaim, sweep
+from ._group_commit_writer import StoreParts, StoreWriter
 from ._index import Index
 from ._segments import failing
-from ._space import DiskMonitor, DiskReserve, evictable_bytes
-from ._writer import StoreParts, StoreWriter
 
 NOTED = 256
 """The number of reads after which access times are written to the index."""

@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from ...errors import ContentFailed
+from ._disk_space import EvictionRules
 from ._index import BLOCK_ID, Index
-from ._leases import StoreLeases
+from ._process_leases import StoreLeases
 from ._segments import BlockLocation, Descriptor, Segment, Segments, release
-from ._space import EvictionRules
-from ._trees import COMPLETE, DROPPED, PARTIAL, are_gone, lose, unfinished
+from ._tree_table import COMPLETE, DROPPED, PARTIAL, are_gone, lose, unfinished
 from ._write_batch import is_garbage, record_segments
 
 if TYPE_CHECKING:

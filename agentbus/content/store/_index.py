@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ...errors import ContentFailed, ContentStoreFull
-from . import _host, _statements
-from ._connections import IndexConnections
+from . import _machine_info, _provenance_table
 from ._segments import BlockLocation, Descriptor, alone, open_or_create, sync_folder
+from ._sqlite_connections import IndexConnections
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -88,8 +88,8 @@ class Index:
         try:
             if read_only:
                 self._check_version(self.value("PRAGMA user_version"))
-                copied = self._is_copy(_host.location(path.parent))
-                self.store_id = _host.location(path.parent)[1] * 2 if copied else str(self._meta("id"))
+                copied = self._is_copy(_machine_info.location(path.parent))
+                self.store_id = _machine_info.location(path.parent)[1] * 2 if copied else str(self._meta("id"))
             else:
                 with alone(path.with_name("lock")):  # Other processes may be creating the index, too.
                     self._prepare(shared=shared)
@@ -103,14 +103,14 @@ class Index:
         logged = os.path.exists(f"{self._path}-wal")
         with self._connections.writing, self.failing():
             db = self._connections.writer()
-            _host.give_to_owner(self._path, folder / "segments")
+            _machine_info.give_to_owner(self._path, folder / "segments")
             version = int(db.execute("PRAGMA user_version").fetchone()[0])
             if version == 0 and db.execute("SELECT count(*) FROM sqlite_master").fetchone()[0] == 0:
                 self._create(db)
             else:
                 self._check_version(version)
                 db.executescript(ADDITIONS)
-            _statements.prepare(db)
+            _provenance_table.prepare(db)
         with suppress(OSError):  # the disk is full
             self._generation = open_or_create(folder / "generation", folder / "segments")
         if self._is_behind():
@@ -123,7 +123,7 @@ class Index:
     def _create(self, db: Connection) -> None:
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
         db.execute("PRAGMA journal_mode = WAL")
-        location = " ".join(_host.location(self._path.parent))
+        location = " ".join(_machine_info.location(self._path.parent))
         db.executescript(f"BEGIN IMMEDIATE; {SCHEMA} {ADDITIONS}")
         db.executemany(SET, [("id", secrets.token_hex(16)), ("next tree", 1), ("location", location)])
         db.execute(f"PRAGMA user_version = {VERSION}")
@@ -143,11 +143,11 @@ class Index:
 
     def _is_copy(self, location: tuple[str, str]) -> bool:
         exact, _, lasting = str(self._meta("location") or "").partition(" ")
-        return not _host.is_same_location((exact, lasting), location)
+        return not _machine_info.is_same_location((exact, lasting), location)
 
     def _locate(self) -> None:
         """Gives a copy of a store an id of its own. Otherwise replicas in both would count as one."""
-        location = _host.location(self._path.parent)
+        location = _machine_info.location(self._path.parent)
         if self._meta("location") != " ".join(location):
             renewed = [("id", secrets.token_hex(16))] if self._is_copy(location) else []
             with self.changing() as db:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from ..._file_operations import is_file_at, lock, unlock
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Buffer
-from ._host import free_space, give_to_owner
+from ._machine_info import free_space, give_to_owner
 
 HEADER = struct.Struct(">Q")
 """The header of a manifest: the offset of the uncommitted bytes plus one, or 0 if there are none."""

@@ -13,7 +13,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from ...errors import ContentFailed
-from . import _trees as trees
+from . import _tree_table as trees
 from ._index import BLOCK_ID, FIND, Index
 from ._segments import BlockLocation, Descriptor, Segment, Segments
 

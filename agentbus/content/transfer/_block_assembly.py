@@ -11,7 +11,7 @@ from .._cid import MAX_BLOCK, Buffer, Cid
 from ._model import UNIT, Block, Piece, units
 
 if TYPE_CHECKING:
-    from ._sources import Source
+    from ._download_sources import Source
 
 
 MOST_SPARE = 64

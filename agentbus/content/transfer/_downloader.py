@@ -12,17 +12,17 @@ from functools import partial
 from typing import Protocol
 
 from ...errors import AgentBusError, Closed, ContentNotFound, NotConnected
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
 from ...messaging._serialization import full_name
 from .._cid import RAW, Cid
 from ..store import BlockStore, Tree
 from ._block_writer import BlockWriter
 from ._codec import MulticastPiece, ProviderRecord, query, request
+from ._download_sources import KNOWN, common
 from ._machine import Download
 from ._missing_blocks import CheckedBlock, require_room
 from ._model import Block, PlannedRequest
 from ._multicast import MulticastReceiver
-from ._sources import KNOWN, common
 
 PIECE = 1 << 20
 """The maximum size of a piece in bytes. It equals a file's block size, so such blocks need no assembly."""

@@ -16,9 +16,9 @@ from collections.abc import Iterable
 
 from .._cid import Cid
 from ._block_assembly import Buffers, PartialBlock
+from ._download_sources import PendingPiece, Source, Sources
 from ._model import Block, Piece, PlannedRequest
 from ._retransmission import forget_lost, is_silent, probe, relieve
-from ._sources import PendingPiece, Source, Sources
 
 MOST_PIECES = 256
 """The maximum number of pieces in one request."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ...errors import ContentStoreFull
 from .._cid import RAW, Cid, cid_of
-from .._dag import DagLink, links
+from .._dag_pb import DagLink, links
 from ..store import BlockStore, Tree
 from ._model import Block
 

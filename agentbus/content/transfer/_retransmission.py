@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ._block_assembly import PartialBlock
-from ._sources import Source
+from ._download_sources import Source
 
 SILENT_S = 2.0
 """Seconds without a piece after which a holder is replaced."""

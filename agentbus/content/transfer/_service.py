@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from ...messaging._bus import Bus
 from ...messaging._inbound_message import Inbound
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
+from ._availability_responder import ProviderResponder
 from ._codec import HELD, QUERY, REQUEST, read_held, read_subject
 from ._congestion_window import MOST
 from ._downloader import Fetch, Progress
-from ._provider import ProviderResponder
 from ._uploader import Uploader
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ...errors import AgentBusError
 from ...messaging._inbound_message import Inbound
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
 from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from ._balance_registry import Tills
 from ._codec import BudgetWarning
-from ._listing import BudgetInfo, free, list_budgets
 from ._model import Budget, Price
 from ._reservations import Spending, declare, reserve
+from ._spending_report import BudgetInfo, free, list_budgets
 
 __all__ = [
     "Budget",

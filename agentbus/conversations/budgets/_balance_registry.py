@@ -6,7 +6,7 @@ from functools import partial
 from itertools import count
 
 from ..._subjects import check_name
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
 from ...messaging._budget_references import Payment
 from ...messaging._bus import Bus

@@ -11,10 +11,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from ..._backoff import backoff_s
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
 from ...storage.leases import Holder
-from ...storage.leases._liveness import HolderLiveness
+from ...storage.leases._holder_liveness import HolderLiveness
 from ..sessions._turn_lease import holder_liveness
 from ._codec import BudgetWarning, decode, encode
 from ._machine import AccountUpdate, BudgetShare

@@ -13,7 +13,7 @@ from typing import Literal, TypeAlias, get_args
 from ..._subjects import check_name
 from ...errors import ConfigurationError
 from ...messaging._budget_references import Payment
-from .._chat_values import Usage
+from .._chat_types import Usage
 
 PLACE = "budgets"
 TURN_S = 86400.0

@@ -7,7 +7,7 @@ from typing import Protocol
 from ..._subjects import check_name
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
 from ...messaging._budget_references import Payment
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
 from ...storage import Bucket, Entry
 from ._codec import AccountChanged, encode_change
 from ._model import Change

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
-from ...agents._context import Context
-from ...agents._requests import Speaker
-from .._chat_values import Usage
+from ...agents._handler_context import Context
+from ...agents._request_and_gather import Speaker
+from .._chat_types import Usage
 from ._account_server import AccountServer
 from ._balance_registry import Tills
 from ._codec import encode_terms

@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from .._chat_values import Image, ToolDefinition
+from .._chat_types import Image, ToolDefinition
 from ._agent import Hosted, langchain_tools
 from ._calls import ModelCall, ToolCall
 from ._history import StoredMessage

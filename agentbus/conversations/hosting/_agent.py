@@ -16,16 +16,16 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from ..._subjects import check_name
 from ..._validation import shown
 from ...agents._agent import Agent, in_kebab_case, set_default_name
-from ...agents._context import Context
 from ...agents._decorators import rpc
+from ...agents._handler_context import Context
 from ...errors import ConfigurationError, DefinitionError, NoResponders
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
-from .._chat_values import Said, ToolDefinition, bytes_of
-from .._codec import Ask, Part
+from .._chat_types import Said, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
 from .._model_agent import check_budget
 from .._remote_errors import own_errors
+from .._wire_messages import Ask, Part
 from ..budgets import Budget, Price
 from ..sessions import SessionFull, session
 from ..sessions._open_and_list import LIMIT

@@ -7,17 +7,17 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, ModelFailed, ModelRefused, ModelUnavailable, said
 from ...messaging._serialization import clip
-from ...runtime._call_metering import model_call, tool_call
-from .._activity_records import act
+from ...runtime._model_and_tool_metrics import model_call, tool_call
 from .._budgeted_calls import UsageMeter
-from .._chat_values import AnswerProgress, Scale, ToolDefinition, Usage
-from .._codec import Part
+from .._call_recording import act
+from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage
+from .._wire_messages import Part
 from ..budgets import Budget, Price, reserve
-from ..models._dialect import LONGEST
-from ..tools._results import SECRET, cut, has_secrets
+from ..models._server_dialects import LONGEST
+from ..tools._result_formatting import SECRET, cut, has_secrets
 
 
 @dataclass(slots=True)

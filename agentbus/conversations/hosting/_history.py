@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, cast
 
-from ...storage.turns._context import TurnContext
-from .._chat_values import Image, Said, cut
+from ...storage.turns._replaying_context import TurnContext
+from .._chat_types import Image, Said, cut
 from ..sessions import Session
 from ..sessions._codec import encode
-from ..sessions._history_editing import oldest, valid
+from ..sessions._history_trimming import oldest, valid
 
 VIEW_BYTES = 4096
 """Maximum bytes of a message's text that are stored a second time for display."""

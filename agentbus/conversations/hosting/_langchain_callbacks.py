@@ -19,7 +19,7 @@ from langchain_core.runnables import ensure_config
 from langchain_core.tools import BaseTool
 
 from ...errors import AnswerCutOff, ConfigurationError
-from .._chat_values import bytes_of
+from .._chat_types import bytes_of
 from ..tools._tool_spec import ToolSpec, marked
 from ._calls import ModelCall, ToolCall
 from ._turn import HostedTurn

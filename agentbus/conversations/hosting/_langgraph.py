@@ -24,11 +24,11 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt import ToolNode
 
 from ...errors import ConfigurationError, DefinitionError
-from .._chat_values import Call, Role, Said
-from .._request_repair import NO_ANSWER
+from .._chat_types import Call, Role, Said
+from .._history_repair import NO_ANSWER
 from ..tools import Toolbox
 from ..tools._remote_tools import AgentTool
-from ..tools._results import whole_text_of
+from ..tools._result_formatting import whole_text_of
 from ._history import StoredMessage, data_url
 from ._langchain_callbacks import REMOTE, CallTracker
 from ._turn import CURRENT, Adapter, HostedTurn, paused

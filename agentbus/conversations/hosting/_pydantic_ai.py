@@ -20,9 +20,9 @@ from pydantic_ai.settings import ModelSettings
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ...errors import BudgetExceeded, Refused
-from .._chat_values import Call, Said, ToolDefinition, bytes_of
-from .._request_repair import NO_ANSWER
-from ..tools._results import whole_text_of
+from .._chat_types import Call, Said, ToolDefinition, bytes_of
+from .._history_repair import NO_ANSWER
+from ..tools._result_formatting import whole_text_of
 from ._calls import ModelCall
 from ._history import StoredMessage
 from ._turn import Adapter, HostedTurn, paused

@@ -23,16 +23,16 @@ from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, Hand
 from ...messaging._serialization import clip
 from ...runtime._task_errors import let_go
 from ...storage.turns import step_in_pieces
-from ...storage.turns._context import TurnContext
-from .._chat_values import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
-from .._codec import Part
+from ...storage.turns._replaying_context import TurnContext
+from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._remote_errors import own_errors
-from ..models._overflow import overflow_of
+from .._wire_messages import Part
+from ..models._context_overflow_errors import overflow_of
 from ..sessions import Session
 from ..tools import Toolbox
-from ..tools._approval_gate import GATE
-from ..tools._approvals import discreet, lasting, together, wait_for
-from ..tools._results import has_secrets, whole_text_of
+from ..tools._direct_call_approval import GATE
+from ..tools._result_formatting import has_secrets, whole_text_of
+from ..tools._tool_call_approval import discreet, lasting, together, wait_for
 from ..tools._tool_spec import ToolSpec
 from ._calls import FrameworkCall, ModelCall, ToolCall, TurnCosts
 from ._history import NativeHistory, StoredMessage, encodings

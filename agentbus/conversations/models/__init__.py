@@ -1,7 +1,7 @@
 """Model backends: OpenAI-compatible servers, functions, and recorded conversations.
 
-`_declaration` defines `Model`, and chooses between `_openai_client`, `_function_model` and `_replay`. `_recording`
-records the answers of any backend. `_scripted_server` is a server for tests and demos.
+`_declaration` defines `Model`, and chooses between `_openai_client`, `_function_model` and `_answer_replay`.
+`_answer_recording` records the answers of any backend. `_scripted_server` is a server for tests and demos.
 """
 
 from __future__ import annotations

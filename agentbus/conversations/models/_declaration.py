@@ -14,11 +14,11 @@ from typing import Any, cast
 from ..._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
 from ...limits import Bucket, Rate
-from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
+from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
+from ._answer_recording import Answering, AnswerRecorder
+from ._answer_replay import Replay
 from ._function_model import Function, FunctionModel, check, name_of
 from ._openai_client import TIMEOUT_S, OpenAIModel, check_url
-from ._recording import Answering, AnswerRecorder
-from ._replay import Replay
 
 RESERVED = {
     "model": 'Give the name as the first argument: Model("gpt-x")',

@@ -26,8 +26,8 @@ from typing import Any, TypeAlias, cast
 
 from ..._validation import shown
 from ...errors import ConfigurationError, DefinitionError
-from .._chat_values import DEFAULTS, AnswerPiece, Call, Options, Said, ToolDefinition, Usage
-from ._chat_format import Form, call_of, messages_of, tools_of
+from .._chat_types import DEFAULTS, AnswerPiece, Call, Options, Said, ToolDefinition, Usage
+from ._openai_chat_format import Form, call_of, messages_of, tools_of
 
 Function: TypeAlias = Callable[[list[Form], list[Form]], Any]
 """``function(messages, tools)``: see the module's description."""

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import parse_qsl, urlsplit
 
 from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
-from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
-from ._chat_format import Form, is_shallow
-from ._dialect import ChatRequest, Dialect, DialectNegotiation
-from ._overflow import overflow_of
+from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
+from ._context_overflow_errors import overflow_of
+from ._openai_chat_format import Form, is_shallow
+from ._server_dialects import ChatRequest, Dialect, DialectNegotiation
 from ._stream_assembly import AnswerAssembler
 
 if TYPE_CHECKING:

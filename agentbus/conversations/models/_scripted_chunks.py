@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from .._chat_values import Call, Usage
-from ._chat_format import Form, call_of
+from .._chat_types import Call, Usage
+from ._openai_chat_format import Form, call_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

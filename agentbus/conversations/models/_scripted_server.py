@@ -23,8 +23,8 @@ from contextlib import aclosing, suppress
 from http.client import responses
 from typing import Any, Self, cast
 
-from ._chat_format import Form
 from ._function_model import Function, check, results
+from ._openai_chat_format import Form
 from ._scripted_chunks import Chunk, Fault, Parrot, ScriptedAnswer
 
 MAY_FOLLOW = {

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
 from ...errors import AnswerBroken, AnswerCutOff, AnswerFiltered
-from .._chat_values import AnswerPiece, Call, Extra, Usage
-from ._chat_format import Form
-from ._extras import Fields, collect, prose_bytes
+from .._chat_types import AnswerPiece, Call, Extra, Usage
+from ._openai_chat_format import Form
+from ._unknown_response_fields import Fields, collect, prose_bytes
 
 if TYPE_CHECKING:
     from openai.types.chat import ChatCompletionChunk

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...wire.v1.sessions_pb2 import SessionHead, SessionHistory
-from .._chat_values import Call, Image, Role, Said
+from .._chat_types import Call, Image, Role, Said
 from ._model import Head
 
 FORMAT = 1

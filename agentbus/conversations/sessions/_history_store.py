@@ -17,7 +17,7 @@ from math import ceil, inf
 
 from ...errors import CheckpointInvalid, Conflict, StorageFull
 from ...storage import Delete, Put
-from ...storage._model import Store
+from ...storage._store_interface import Store
 from ._codec import decode_head, encode_head
 from ._model import Head, SessionLost
 

@@ -12,17 +12,17 @@ from typing import get_args
 from unicodedata import normalize
 
 from ..._subjects import check_text
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
 from ...messaging._bus import Bus
-from ...runtime._call_metering import metered_turn
+from ...runtime._model_and_tool_metrics import metered_turn
 from ...storage import Bucket, Delete
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
-from .._chat_values import Said
-from ._attachments import remove_everywhere, watch_removals
+from .._chat_types import Said
 from ._codec import decode, decode_head
 from ._history_store import FORGOTTEN_S, HistoryStore, read_rest, removed
+from ._image_attachments import remove_everywhere, watch_removals
 from ._model import Overflow, SessionInfo
 from ._session import Session
 from ._turn_lease import turn

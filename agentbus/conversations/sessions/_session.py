@@ -10,14 +10,14 @@ from operator import is_
 from typing import Any, TypeAlias
 from weakref import ref
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError
-from ...storage.turns._context import TurnContext
-from .._chat_values import Said
-from ._attachments import Attachments
+from ...storage.turns._replaying_context import TurnContext
+from .._chat_types import Said
 from ._codec import decode, encode
-from ._history_editing import closing, joined, oldest
 from ._history_store import HistoryStore
+from ._history_trimming import closing, joined, oldest
+from ._image_attachments import Attachments
 from ._model import Overflow, SessionFull
 
 WAIT_S = 10.0

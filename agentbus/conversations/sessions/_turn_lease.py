@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded
 from ...storage import Bucket, Entry
 from ...storage.leases import Holder, LeaseConfig, Leases
-from ...storage.leases._liveness import HolderLiveness
+from ...storage.leases._holder_liveness import HolderLiveness
 from ._history_store import FORGOTTEN_S
 
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from ._host import HostedModel
+from ._model_host_agent import HostedModel
 from ._remote_model import SharedModel
 
 __all__ = ["HostedModel", "SharedModel"]

@@ -11,7 +11,7 @@ from ...errors import SchemaMismatch
 from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, ModelPiece, TokenUsage
 from ...wire.v1.sessions_pb2 import SessionHistory
 from ...wire.v1.tools_pb2 import OfferedTool
-from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
+from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
 from ..models._declaration import check_settings
 from ..sessions import _codec as histories
 

@@ -7,10 +7,10 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
 from ...storage.turns import TurnInterrupted, sub_turn
-from .._chat_values import DEFAULTS, AnswerPiece, Options, Said, ToolDefinition
+from .._chat_types import DEFAULTS, AnswerPiece, Options, Said, ToolDefinition
 from .._context_window import ContextWindow
 from .._remote_errors import own_errors
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question

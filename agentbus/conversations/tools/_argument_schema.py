@@ -28,7 +28,7 @@ from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core import CoreSchema, core_schema
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import DefinitionError, said
 from ...messaging._serialization import clip, is_message_type
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 from ...wire.v1.tools_pb2 import CallTool, FindTools, FoundTools, OfferedTool, ToolApproval, ToolResult
-from .._chat_values import ToolDefinition
+from .._chat_types import ToolDefinition
 
 __all__ = ["CallTool", "FindTools", "FoundTools", "OfferedTool", "ToolApproval", "ToolResult", "decode", "encode"]
 

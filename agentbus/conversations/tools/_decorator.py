@@ -12,18 +12,18 @@ from types import FrameType
 from typing import Any, TypeVar, cast, overload
 
 from ...agents._agent import Agent
+from ...agents._behavior_collection import BRINGS, NEEDS, Rpc
 from ...agents._behavior_specs import AT_ONCE
-from ...agents._context import Context
 from ...agents._decorator_validation import check_approval
 from ...agents._decorators import rpc
-from ...agents._registration import BRINGS, NEEDS, Rpc
+from ...agents._handler_context import Context
 from ...approvals import question_of
 from ...errors import DefinitionError, SchemaMismatch
-from ._approval_gate import gated
-from ._approvals import ApprovalRule, together
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
+from ._direct_call_approval import gated
 from ._function_tool import FunctionTool
-from ._results import FailureText
+from ._result_formatting import FailureText
+from ._tool_call_approval import ApprovalRule, together
 from ._tool_spec import MARK, TIMEOUT_S, ToolSpec, described, marked
 
 _WORD = re.compile(r"[^\W_]+")

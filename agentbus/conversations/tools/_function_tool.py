@@ -9,20 +9,20 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
-from ...agents._context import Context
-from ...agents._registration import BRINGS
+from ...agents._behavior_collection import BRINGS
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
-from ...runtime._call_metering import tool_call
-from ...runtime._executor import Executor
+from ...runtime._model_and_tool_metrics import tool_call
 from ...runtime._task_errors import let_go
-from .._chat_values import ToolDefinition
-from ._approval_gate import approved, is_async
-from ._approvals import discreet, wait_for
+from ...runtime._work_executor import Executor
+from .._chat_types import ToolDefinition
+from ._approval_wait_notices import ToolTimer
 from ._argument_schema import WrongArguments
-from ._results import FailureText, cut, has_secrets, placed, result_of, worded
+from ._direct_call_approval import approved, is_async
+from ._result_formatting import FailureText, cut, has_secrets, placed, result_of, worded
+from ._tool_call_approval import discreet, wait_for
 from ._tool_spec import ToolSpec, described, marked
-from ._waiting import ToolTimer
 
 GRACE_S = 1.0
 """Seconds that a tool has to finish after its timeout or cancellation."""

@@ -8,17 +8,17 @@ from dataclasses import dataclass
 from functools import partial
 from weakref import WeakKeyDictionary
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
-from ...runtime._call_metering import call_elsewhere, tool_call
+from ...runtime._model_and_tool_metrics import call_elsewhere, tool_call
 from ...runtime._node import Node
 from ...transports._interface import Transport
-from .._chat_values import ToolDefinition
-from ._approvals import TURN, CallingTurn
+from .._chat_types import ToolDefinition
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode
 from ._function_tool import ToolFailed, ToolTimeout, within
-from ._results import FailureText, cut
+from ._result_formatting import FailureText, cut
+from ._tool_call_approval import TURN, CallingTurn
 
 NEW_S = 0.05
 """Seconds to wait for replies from agents that this node does not know yet."""

@@ -14,10 +14,10 @@ from textwrap import dedent
 from typing import Any
 
 from ...errors import DefinitionError
-from .._chat_values import ToolDefinition
-from ._approvals import ApprovalRule
+from .._chat_types import ToolDefinition
 from ._argument_schema import Arguments
 from ._codec import NAME
+from ._tool_call_approval import ApprovalRule
 
 _TITLES = "(?:Args|Arguments|Parameters|Params|Keyword Args|Keyword Arguments|Other Parameters)"
 _INDENTED = r"(?:\n(?:[ \t].*)?$)*"

@@ -7,15 +7,15 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeAlias
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...messaging._serialization import clip
-from ...runtime._call_metering import tool_call
-from .._activity_records import act
-from .._chat_values import Call, ToolDefinition
-from ._approvals import desk_for
+from ...runtime._model_and_tool_metrics import tool_call
+from .._call_recording import act
+from .._chat_types import Call, ToolDefinition
 from ._function_tool import FunctionTool, Tool, ToolFailed, as_tool
 from ._remote_tools import AgentTool, ToolQuery, find
-from ._results import SECRET, FailureText, has_secrets
+from ._result_formatting import SECRET, FailureText, has_secrets
+from ._tool_call_approval import desk_for
 
 Given: TypeAlias = Tool | ToolQuery | Callable[..., Any]
 """The values that ``tools=`` accepts."""

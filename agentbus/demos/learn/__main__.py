@@ -20,13 +20,13 @@ except ImportError:
 
 from agentbus.demos._runner import open_console, open_screen, run_demo
 from agentbus.observability._log_setup import configure
-from agentbus.observability._terminal import json_text
+from agentbus.observability._terminal_escaping import json_text
 
+from ._cli_options import LearningPlan, parse
 from ._html_report import page
-from ._options import LearningPlan, parse
 from ._run_history import LearningHistory
 from ._runner import perform
-from ._screen import INTRODUCTION, LearningLiveView, LearningLog, show_result
+from ._terminal_output import INTRODUCTION, LearningLiveView, LearningLog, show_result
 
 
 def main() -> int:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from ._options import LearningPlan
+from ._cli_options import LearningPlan
 
 
 class RoundReport(NamedTuple):

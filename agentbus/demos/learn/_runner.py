@@ -13,8 +13,8 @@ from agentbus.demos._child_processes import ChildProcesses
 from agentbus.demos._runner import Stalled
 from agentbus.testing import Cluster
 
-from ._digits import Images, accuracy, load, parts, start, train
-from ._options import REALM, LearningPlan
+from ._cli_options import REALM, LearningPlan
+from ._digits_dataset import Images, accuracy, load, parts, start, train
 from ._run_history import LearningHistory
 
 STALLED_S = 90.0
@@ -113,7 +113,14 @@ async def _broker(plan: LearningPlan, folder: Path) -> AsyncGenerator[Callable[[
 
 
 def _command(plan: LearningPlan, name: str, words: Callable[[str], Sequence[str]]) -> Sequence[str]:
-    command = [sys.executable, "-m", "agentbus.demos.learn._worker", name, "--part", str(plan.names.index(name))]
+    command = [
+        sys.executable,
+        "-m",
+        "agentbus.demos.learn._learner_process",
+        name,
+        "--part",
+        str(plan.names.index(name)),
+    ]
     for option in ("agents", "rounds", "pace", "seed"):
         command += [f"--{option}", str(getattr(plan, option))]
     return [*command, *words(name)]

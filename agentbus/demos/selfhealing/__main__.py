@@ -19,16 +19,16 @@ except ImportError:
     sys.exit(2)
 
 from agentbus.demos._runner import USAGE, open_console, open_screen, run_demo
-from agentbus.demos.shuttle._telemetry import BadData, load
+from agentbus.demos.shuttle._dataset_loading import BadData, load
 from agentbus.observability._log_setup import configure
-from agentbus.observability._terminal import json_text
+from agentbus.observability._terminal_escaping import json_text
 
+from ._cli_options import parse
 from ._html_report import TimelinePlot, page
-from ._options import parse
-from ._plan import RUSH, HealingPlan
+from ._run_result import HealingResult
+from ._run_settings import RUSH, HealingPlan
 from ._runner import perform
-from ._screen import HealingLiveView, HealingLog, introduction, show_verdict
-from ._summary import HealingResult
+from ._terminal_output import HealingLiveView, HealingLog, introduction, show_verdict
 
 
 def main() -> int:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from agentbus.sharding._model import Attest, Claim, Entry, Segment
 from agentbus.sharding._result_log import ShardLog
 
-from ._scoring import Floats, Scoring, pack, scores_of
+from ._scoring_workload import Floats, Scoring, pack, scores_of
 from ._timeline import RunEventKind
 
 

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit, urlunsplit
 from agentbus.testing import Cluster
 
 from .._child_processes import ChildProcesses
+from ._event_recorder import RunRecorder
 from ._fault_outcomes import outcome
-from ._plan import HealingPlan
-from ._recorder import RunRecorder
+from ._run_settings import HealingPlan
 from ._timeline import Injection, RunEventKind, RunTimeline, State
 
 HOST = "127.0.0.1"

@@ -9,7 +9,7 @@ from html import escape
 from agentbus.observability._charts import FAINT, INK, Canvas, html_page
 
 from ._fault_outcomes import FaultOutcome, outcomes
-from ._summary import COLUMNS, HealingResult, cells
+from ._run_result import COLUMNS, HealingResult, cells
 from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline, State, rates, spans
 
 WIDTH, LEFT, RIGHT, TOP = 1200.0, 96.0, 16.0, 58.0

@@ -15,14 +15,14 @@ from agentbus.demos._runner import Stalled
 from agentbus.sharding._job_streams import Journal
 
 from .._child_processes import ChildProcesses
-from ._brokers import start_brokers
+from ._broker_cluster import start_brokers
+from ._event_recorder import HealingObserver, HealingScreen, RunRecorder
 from ._expected_result import CommitTracker, InputBatch, PlainLoop, compare
 from ._fault_injection import FaultInjector, Relay
 from ._fault_outcomes import outcomes
-from ._plan import REALM, HealingPlan
-from ._recorder import HealingObserver, HealingScreen, RunRecorder
-from ._scoring import Scoring
-from ._summary import HealingResult
+from ._run_result import HealingResult
+from ._run_settings import REALM, HealingPlan
+from ._scoring_workload import Scoring
 from ._timeline import RunEventKind, State
 
 AGAIN_S = 0.2
@@ -107,7 +107,7 @@ async def perform(
         ports = [urlsplit(cluster.url_of(index)).port or 0 for index in range(len(cluster))]
         relay = await stack.enter_async_context(Relay(ports))
         if show_link is not None:
-            from ._live_page import open_dashboard  # Needs the extra.
+            from ._dashboard_output import open_dashboard  # Needs the extra.
 
             screen = page = await stack.enter_async_context(open_dashboard(place, folder, screen))
             show_link(page.link)
@@ -192,6 +192,6 @@ def _verdict(
 
 def _command(plan: HealingPlan, name: str, url: str) -> Sequence[str]:
     job = plan.job
-    words = [sys.executable, "-m", "agentbus.demos.selfhealing._worker", name, "--url", url]
+    words = [sys.executable, "-m", "agentbus.demos.selfhealing._agent_process", name, "--url", url]
     words += ["--job", job.name, "--shards", str(job.shards), "--replicas", str(job.replicas)]
     return [*words, "--liars", str(plan.liars), "--channels", str(plan.records.shape[1])]

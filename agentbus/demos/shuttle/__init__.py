@@ -13,8 +13,8 @@ shared), and then the three agents. The other modules start processes and draw t
 To run the agents by hand, use three shells and one nats-server. A detector that joins later shares the work::
 
     agentbus run agentbus.demos.shuttle._alarm_agent:AlarmDesk --realm shuttle
-    agentbus run agentbus.demos.shuttle._detector:Detector --realm shuttle --name detector-1
-    agentbus run agentbus.demos.shuttle._feeder:Feeder --realm shuttle
+    agentbus run agentbus.demos.shuttle._detector_agent:Detector --realm shuttle --name detector-1
+    agentbus run agentbus.demos.shuttle._feeder_agent:Feeder --realm shuttle
 """
 
 __all__: list[str] = []

@@ -20,14 +20,14 @@ except ImportError:
 
 from agentbus.demos._runner import USAGE, open_console, open_screen, run_demo
 from agentbus.observability._log_setup import configure
-from agentbus.observability._terminal import json_text
+from agentbus.observability._terminal_escaping import json_text
 
-from ._options import parse
+from ._cli_options import parse
+from ._dataset_loading import BadData, load
+from ._run_result import ShuttleResult
 from ._runner import ShuttlePlan
 from ._runner import run as watch
-from ._screen import ShuttleLiveView, ShuttleLog, introduction, show_verdict
-from ._summary import ShuttleResult
-from ._telemetry import BadData, load
+from ._terminal_output import ShuttleLiveView, ShuttleLog, introduction, show_verdict
 
 
 def main() -> int:

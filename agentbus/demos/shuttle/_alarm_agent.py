@@ -12,7 +12,7 @@ from array import array
 
 from agentbus import Agent, Context, Refused, Supervision, every, on_stop, rpc
 
-from ._options import THRESHOLD
+from ._cli_options import THRESHOLD
 from .v1.shuttle_pb2 import (
     ROLE_ALARM_DESK,
     Alarm,

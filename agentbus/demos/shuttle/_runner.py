@@ -20,11 +20,11 @@ from agentbus.demos._child_processes import MemberFailed
 from agentbus.demos._runner import Stalled
 
 from .._child_processes import ChildProcesses
+from ._agent_process import LIMITS
 from ._alarm_agent import LONGEST_PAGE
-from ._detector import DESK
-from ._summary import AgentTotals, ShuttleResult, check, roc_auc
-from ._telemetry import Telemetry
-from ._worker import LIMITS
+from ._dataset_loading import Telemetry
+from ._detector_agent import DESK
+from ._run_result import AgentTotals, ShuttleResult, check, roc_auc
 from .v1.shuttle_pb2 import Ledger, LedgerRequest, Progress, Tally, TallyRequest
 
 FEEDER = "feeder"
@@ -100,7 +100,7 @@ class AgentProcesses(ChildProcesses):
 
     def _arguments(self, name: str) -> Sequence[str]:
         role = name if name in self._options else "detector"
-        command = [sys.executable, "-m", "agentbus.demos.shuttle._worker", role, name]
+        command = [sys.executable, "-m", "agentbus.demos.shuttle._agent_process", role, name]
         return [*command, "--options", json.dumps(self._options.get(name, {})), *self._connection(name)]
 
     def _record(self, name: str, facts: Mapping[str, Any]) -> None:

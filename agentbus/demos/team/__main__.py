@@ -14,7 +14,7 @@ from pathlib import Path
 
 from rich.live import Live
 
-from ._options import parse
+from ._cli_options import parse
 
 
 def main() -> int:
@@ -26,12 +26,12 @@ def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
     from agentbus.demos._runner import open_console, run_demo
     from agentbus.observability._log_setup import configure
-    from agentbus.observability._terminal import json_text
+    from agentbus.observability._terminal_escaping import json_text
 
     from ._approval_prompt import ApprovalPrompt
     from ._run_history import TeamHistory
     from ._runner import WORKERS, perform
-    from ._screen import TeamLiveView, Transcript, show_result
+    from ._terminal_output import TeamLiveView, Transcript, show_result
 
     configure("error")
     console = open_console()

@@ -10,7 +10,7 @@ from typing import Literal, Protocol, TypeAlias
 from pydantic import BaseModel, Field
 
 from agentbus import Agent, AgentBusError, Context, Message, cooperative, lowest_bid, rpc
-from agentbus.bidding._contracts import Deal
+from agentbus.bidding._awarded_jobs import Deal
 from agentbus.conversations import Ask, Model, Part, Session, tool
 from agentbus.errors import AnswerCutOff
 

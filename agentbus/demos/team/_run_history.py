@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from agentbus import AgentBusError, Context
-from agentbus.bidding._contracts import Deal
+from agentbus.bidding._awarded_jobs import Deal
 from agentbus.conversations import Part
 
 from ._agents import Subtask

@@ -19,8 +19,8 @@ from agentbus.membership import Membership, local
 from agentbus.testing import Cluster
 
 from ._agents import Planner, TrainStation
-from ._model_script import TASK, script
 from ._run_history import TeamHistory
+from ._scripted_model_replies import TASK, script
 
 REALM = "team"
 WORKERS = {"anna": ("research", 3), "bert": ("write", 2), "carla": ("order", 2)}
@@ -55,7 +55,16 @@ async def perform(story: TeamHistory, approver: str, folder: Path, *, model: str
 
         def command(name: str) -> Sequence[str]:
             skill, cents = WORKERS[name]
-            words = [sys.executable, "-m", "agentbus.demos.team._worker", name, "--skill", skill, "--cents", str(cents)]
+            words = [
+                sys.executable,
+                "-m",
+                "agentbus.demos.team._worker_process",
+                name,
+                "--skill",
+                skill,
+                "--cents",
+                str(cents),
+            ]
             words += ["--approver", approver, "--model", model, "--url", broker, "--realm", REALM]
             words += ["--model-url", url] if url else []
             return [*words, "--cut-after", str(cuts.pop(name))] if name in cuts else words

@@ -9,14 +9,14 @@
 
 from __future__ import annotations
 
-from ._catalog import DETECTORS, make
 from ._ensembles import EachValue, Together, best, default
 from ._ewma import ZScore
+from ._factory import DETECTORS, make
 from ._half_space_trees import HalfSpaceTrees
-from ._model import BadRecord, Detector, ExtraMissing, SnapshotInvalid, UnknownDetector, Value
+from ._interface import BadRecord, Detector, ExtraMissing, SnapshotInvalid, UnknownDetector, Value
 from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
 from ._relative_entropy import RelativeEntropy
-from ._river_models import RiverModel
+from ._river_adapter import RiverModel
 
 __all__ = [
     "DETECTORS",

@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 
-from ._codec import DetectorStateReader, DetectorStateWriter
 from ._ewma import ZScore
-from ._model import BadRecord, Detector, SnapshotInvalid, Value, record_of
+from ._interface import BadRecord, Detector, SnapshotInvalid, Value, record_of
 from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
+from ._snapshot_format import DetectorStateReader, DetectorStateWriter
 from ._univariate_base import UnivariateDetector
 
 QUIET = 200

@@ -17,8 +17,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from ._codec import DetectorStateReader, DetectorStateWriter
-from ._model import BadRecord, SnapshotInvalid, Value, record_of
+from ._interface import BadRecord, SnapshotInvalid, Value, record_of
+from ._snapshot_format import DetectorStateReader, DetectorStateWriter
 
 PADDING = 0.15
 """The share of a node's range that a split stays away from each end, as in river."""

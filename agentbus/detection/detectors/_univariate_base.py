@@ -8,8 +8,8 @@ from copy import deepcopy
 from math import isnan
 from typing import ClassVar
 
-from ._codec import DetectorStateReader, DetectorStateWriter
-from ._model import SnapshotInvalid, Value, number
+from ._interface import SnapshotInvalid, Value, number
+from ._snapshot_format import DetectorStateReader, DetectorStateWriter
 
 HUGE = 1e150
 """Numbers, including infinity, are clipped to this magnitude, so that their squares are finite."""

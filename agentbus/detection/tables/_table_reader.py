@@ -10,7 +10,7 @@ from gzip import GzipFile
 from itertools import chain, islice
 from typing import BinaryIO, NamedTuple
 
-from ._formats import check_is_text
+from ._binary_file_detection import check_is_text
 from ._number_cells import BadInput, cleaned
 
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}

@@ -22,7 +22,7 @@ from agentbus._backoff import backoff_s
 
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
-from .._live_agents import LiveAgents
+from .._live_agent_cache import LiveAgents
 from ._case_registry import CaseRegistry, CaseState
 from ._config import VerdictConfig
 from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Vote, Witness

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 
 from ...observability._counters import AgentStatistics
+from ._counter_rates import Rates
 from ._model import Load
-from ._rates import Rates
 
 NAMED = 16
 """The number of idle agents per group that a report lists.

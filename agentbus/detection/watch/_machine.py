@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from ...faults import OVERLOADED, SILENT
 from ...peers import PeerId, PeerView
-from .._live_agents import LiveAgents
+from .._live_agent_cache import LiveAgents
 from ..verdicts._model import Finding, Witness
 from ._config import WatchConfig
 from ._metric_history import LARGE, GroupBaseline, History

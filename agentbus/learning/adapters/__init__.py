@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .._weights import Array, Weights
+from .._weight_serialization import Array, Weights
 from . import _pytorch as pytorch
 from . import _sklearn as scikit
 from ._pytorch import TorchLearner

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from .._model import Plan
-from .._weights import Array
+from .._weight_serialization import Array
 
 ITERATIONS = 20
 """Iterations of L-BFGS that count as one epoch."""

@@ -8,10 +8,10 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from ...errors import ConfigurationError
-from .._layout import ModelLayout, NamedWeights, arrange
 from .._learner import Learner
 from .._model import Plan, Update
-from .._weights import Array, Weights
+from .._weight_layout import ModelLayout, NamedWeights, arrange
+from .._weight_serialization import Array, Weights
 
 Function: TypeAlias = Callable[[Any, Plan], Mapping[str, float] | None]
 """Receives the module and the plan, and may return metrics by name."""

@@ -10,10 +10,10 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from ...errors import ConfigurationError
-from .._layout import NamedWeights, arrange
 from .._learner import Learner
 from .._model import Plan, Update
-from .._weights import Array, Weights
+from .._weight_layout import NamedWeights, arrange
+from .._weight_serialization import Array, Weights
 from . import _logistic_regression
 
 Classes: TypeAlias = Sequence[Any] | Array

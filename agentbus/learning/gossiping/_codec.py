@@ -16,7 +16,7 @@ from ...wire.v1.gossip_learning_pb2 import (
     ModelShare,
 )
 from .._model import NOT_FINITE, REFUSED, WRONG_SHAPE
-from .._weights import Forms, Vector
+from .._weight_serialization import Forms, Vector
 from ._push_sum import PushSumShare
 
 __all__ = [

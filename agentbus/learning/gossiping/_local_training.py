@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentStopped, ConfigurationError, said
 from .._model import REFUSED, WRONG_SHAPE, Plan, Update
-from .._weights import Array, Vector, Weights, fault
-from ._shared_model import GossipModel, check_size
+from .._weight_serialization import Array, Vector, Weights, fault
+from ._shared_and_frozen_weights import GossipModel, check_size
 
 TRIES = 3
 """A learner gives up after its `fit` has raised this many times in a row."""

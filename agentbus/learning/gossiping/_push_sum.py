@@ -20,7 +20,7 @@ from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
-from .._weights import Vector
+from .._weight_serialization import Vector
 
 Extrapolate: TypeAlias = Callable[[Vector, Vector], Vector]
 

@@ -8,13 +8,13 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, AgentStopped, said
-from ...messaging._large_send import SLOWEST
-from .._layout import ModelLayout
+from ...messaging._large_message_sender import SLOWEST
 from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
-from .._weights import Array, Vector
-from . import _frozen_arrays
+from .._weight_layout import ModelLayout
+from .._weight_serialization import Array, Vector
+from . import _frozen_weight_sync
 from ._codec import (
     LearnerState,
     LearnerStateQuery,
@@ -27,10 +27,10 @@ from ._codec import (
     to_share,
 )
 from ._local_training import GossipLearner, LocalTrainer, TrainingResult
-from ._neighbours import Neighbours
+from ._neighbour_selection import Neighbours
 from ._peer_discovery import ExperimentIdentity, PeerDiscovery
 from ._push_sum import PushSumShare, PushSumState, mean
-from ._shared_model import OTHER_FROZEN, GossipModel
+from ._shared_and_frozen_weights import OTHER_FROZEN, GossipModel
 from ._topologies import Graph
 
 
@@ -166,7 +166,7 @@ class RoundLoop:
         """Report this learner's progress, and send its model to a peer that has completed fewer rounds."""
         if query.HasField("chunk"):
             return LearnerState(
-                chunk=_frozen_arrays.chunk(self._shared, query.chunk) if query.run == self._run else b""
+                chunk=_frozen_weight_sync.chunk(self._shared, query.chunk) if query.run == self._run else b""
             )
         if self.meeting.met(query, ctx):
             self._near.hear(ctx.sender, query.round, self.number + 1)
@@ -228,7 +228,7 @@ class RoundLoop:
         try:
             if not self.over:
                 await self.meeting.gather(self._task.enough, ctx)
-                await _frozen_arrays.agree(self._shared, self.meeting.identities, self._run, ctx)
+                await _frozen_weight_sync.agree(self._shared, self.meeting.identities, self._run, ctx)
             self._identity.settled = True
             while not self.over:
                 await self._round(ctx)

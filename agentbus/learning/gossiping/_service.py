@@ -9,18 +9,18 @@ from typing import Any, ClassVar
 
 from ..._subjects import check_name
 from ...agents._agent import Agent, is_hosted, present
-from ...agents._context import Context
 from ...agents._decorators import every, lifespan, on, on_start, rpc
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import Closed, ConfigurationError
-from .._layout import ModelLayout, check_finite
 from .._local_model import own_weights
 from .._model import Done
-from .._weights import Array, Weights, arrays
+from .._weight_layout import ModelLayout, check_finite
+from .._weight_serialization import Array, Weights, arrays
 from ._codec import LearnerState, LearnerStateQuery, ModelShare
 from ._local_training import GossipLearner
 from ._round_loop import LOOK_S, GossipSettings, RoundLoop
-from ._shared_model import check_size, hash_array
+from ._shared_and_frozen_weights import check_size, hash_array
 from ._topologies import Graph, exponential
 
 

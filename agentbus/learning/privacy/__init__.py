@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import Protocol, cast
 
-from .._weights import Vector
+from .._weight_serialization import Vector
 
 KINDS = ("masks", "homomorphic")
 

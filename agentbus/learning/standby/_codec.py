@@ -6,10 +6,10 @@ from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...wire.v1.learning_state_pb2 import LearningState
-from .._identity import RoundsCall, RunIdentity
-from .._layout import ModelLayout
-from .._weights import Form
-from ..privacy._accounting import Account, Release
+from .._run_identity import RoundsCall, RunIdentity
+from .._weight_layout import ModelLayout
+from .._weight_serialization import Form
+from ..privacy._epsilon_accounting import Account, Release
 from ._model import Record
 
 

@@ -13,11 +13,11 @@ from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
 from ...storage import Bucket
 from ...transports._stream_specs import default
-from .._weights import Weights, pack
-from ..privacy._accounting import Account, latest
+from .._weight_serialization import Weights, pack
+from ..privacy._epsilon_accounting import Account, latest
 from ._codec import encode
-from ._election import CONFIG, LeaderElection
-from ._large_weights import LargeWeightStore
+from ._large_weight_store import LargeWeightStore
+from ._leader_election import CONFIG, LeaderElection
 from ._model import Record, Relation, Saved, record_of, saved_of
 from ._run_store import RETRY_S, RunStore
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from ...errors import CheckpointInvalid
-from .._identity import RunIdentity
-from .._weights import Array, Forms, Vector, Weights, forms, unpack
-from ..privacy._accounting import Account
+from .._run_identity import RunIdentity
+from .._weight_serialization import Array, Forms, Vector, Weights, forms, unpack
+from ..privacy._epsilon_accounting import Account
 
 
 class Relation(Enum):

@@ -13,7 +13,7 @@ from typing import TypeVar
 from structlog.typing import FilteringBoundLogger
 
 from ...errors import Conflict, NotConnected, StorageFailed, StorageFull
-from ...storage._model import Store
+from ...storage._store_interface import Store
 from ._codec import decode, encode
 from ._model import Record
 

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from ..._backoff import backoff_s
 from ..._validation import number
-from ...agents._requests import Speaker
+from ...agents._request_and_gather import Speaker
 from ...errors import (
     Busy,
     DeadlineExceeded,

@@ -16,8 +16,8 @@ from typing import ClassVar
 
 from ..._subjects import check_name
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import (
     AgentBusError,

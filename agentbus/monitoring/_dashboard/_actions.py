@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ...errors import AgentBusError, ConfigurationError, Refused
-from ...messaging._history import TEXT_CHARACTERS, HistoryWriter
+from ...messaging._realm_event_history import TEXT_CHARACTERS, HistoryWriter
 from ._network import NetworkFacts
 from ._pending import TIMEOUT_S
 from ._problems import Problem

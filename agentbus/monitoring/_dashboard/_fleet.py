@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from ..._inspection._discovery import Service
-from ...messaging._history import HistoryEntry
+from ...messaging._realm_event_history import HistoryEntry
 from ...observability._counters import Backlog
 
 SAMPLES = 60

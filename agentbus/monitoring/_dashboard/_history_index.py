@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar, cast
 
-from ...messaging._history import HISTORY_S, HistoryEntry
+from ...messaging._realm_event_history import HISTORY_S, HistoryEntry
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -23,10 +23,10 @@ from ..._inspection._queries import CommandConnection
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
-from ...messaging._history import HistoryEntry, follow_history, history_spec
+from ...messaging._realm_event_history import HistoryEntry, follow_history, history_spec
 from ...messaging._serialization import full_name
-from ...runtime._identity_protocol import NodeIdentity
 from ...runtime._node import Node
+from ...runtime._node_identity_interface import NodeIdentity
 from ...transports._interface import Headers, Inspecting, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures
 from ._history_index import RECENT, HistoryIndex, put_newest

@@ -19,7 +19,7 @@ from urllib.parse import urlencode, urlsplit
 from ..._backoff import backoff_s
 from ..._file_operations import replace_file
 from ...errors import ConfigurationError
-from ...observability._terminal import printable
+from ...observability._terminal_escaping import printable
 from ._network import NetworkFacts
 from ._problems import Problem
 

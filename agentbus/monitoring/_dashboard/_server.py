@@ -19,7 +19,7 @@ from starlette.routing import Route
 
 from ..._web import WebServer, checked_public_url, web_app
 from ...errors import AgentBusError
-from ...observability._terminal import json_text
+from ...observability._terminal_escaping import json_text
 from ...runtime._node import Node
 from ...transports.embedded._config import state_home
 from ._access import PRIVATE, STATIC, TokenCheck, load_token

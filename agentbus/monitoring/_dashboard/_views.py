@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ..._inspection._cause_tree import CauseTree, rows
 from ..._inspection._discovery import Service
 from ..._inspection._queries import find_chain
-from ...messaging._history import HistoryEntry
+from ...messaging._realm_event_history import HistoryEntry
 from ._history_index import (
     FAILURES,
     TurnTotals,

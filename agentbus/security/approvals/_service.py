@@ -10,8 +10,8 @@ from itertools import repeat
 from typing import ClassVar
 
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
 from ...errors import AgentBusError, Busy, Refused, said
@@ -19,8 +19,8 @@ from .._enrolment_signatures import Issuers
 from ._codec import AnswerReply, AnswerRequest, ApprovalDecided, WaitingReply, WaitingRequest, encode_decided
 from ._machine import ApprovalsConfig, PendingApprovals
 from ._model import Agreed, Answered, Asked, AskedAgain, Decided, Gone, Outcome, Refusal, Tick
-from ._recovery import ApprovalRecovery, ApprovalStore
-from ._requests import LIST_BYTES, SHOWN_BYTES, call_for, enrolled, error_of, facts, waiting  # noqa: F401 # pyright: ignore[reportUnusedImport]
+from ._pending_call_conversion import LIST_BYTES, SHOWN_BYTES, call_for, enrolled, error_of, facts, waiting  # noqa: F401 # pyright: ignore[reportUnusedImport]
+from ._persistence import ApprovalRecovery, ApprovalStore
 from ._signatures import ROLE, Approvers, verified_answer
 
 TICK_S = 0.1

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection
 
 from ...approvals import names_of
 from ...errors import ConfigurationError, Unauthorized
+from .._enrolment_model import Enrolment
 from .._enrolment_signatures import Issuers, verified_enrolment
-from .._keys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, key_of, public_nkey, verified
-from .._model import Enrolment
+from .._nkeys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, key_of, public_nkey, verified
 from ._codec import AnswerRequest, decode_answer, encode_answer
 from ._model import Answer, Answered
 

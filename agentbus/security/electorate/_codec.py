@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from ..._subjects import check_name
 from ...errors import SubjectError, Unauthorized
 from ...wire.v1 import electorate_pb2
-from .._keys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, public_nkey, verified
+from .._nkeys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, public_nkey, verified
 from ._model import EpochSet, Seat
 
 DOMAIN = b"agentbus epoch set v1\0"

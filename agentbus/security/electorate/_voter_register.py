@@ -12,7 +12,7 @@ from dataclasses import replace
 from math import inf
 
 from ...errors import Refused
-from .._keys import KeyPair
+from .._nkeys import KeyPair
 from ..admission import Admitted, Application
 from ._codec import MAX_SEATS, digest, signed_epoch_set
 from ._model import EpochSet, Member

@@ -17,7 +17,7 @@ from ...wire.v1.enrolling_pb2 import (
     EnrolmentWish,
 )
 from .._credentials import RealmFile, reentry_of, told_reentry
-from .._keys import KEY_BYTES, KeyPair, verified
+from .._nkeys import KEY_BYTES, KeyPair, verified
 from ..admission import MAX_VOUCHERS, Challenge, Voucher
 from ..realm._identity_issuer import IssuedCredentials, Wanted
 from ._model import NEWCOMER, NONCE_BYTES, Proofs, Request, Wish

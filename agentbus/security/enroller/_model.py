@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from .._model import Token  # noqa: F401  # pyright: ignore[reportUnusedImport] - programs import it from here
+from .._enrolment_model import Token  # noqa: F401  # pyright: ignore[reportUnusedImport] - programs import it from here
 from ..admission import Voucher
 from ..realm._identity_issuer import Wanted
 

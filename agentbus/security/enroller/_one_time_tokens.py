@@ -14,11 +14,11 @@ from pathlib import Path
 
 from ...errors import ConfigurationError, Unauthorized
 from .._credentials import read_secret, write_secret
-from .._keys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, Kind, key_of, public_nkey, verified
-from .._model import Token
+from .._enrolment_model import Token
+from .._nkeys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, Kind, key_of, public_nkey, verified
 from ..admission import Voucher
-from ..realm._folder import RealmFolder
 from ..realm._identity_issuer import Wanted
+from ..realm._operator_folder import RealmFolder
 from ._codec import decode_application, encode_application
 
 APPLYING = b"agentbus application v1\0"

@@ -20,13 +20,13 @@ from typing import ClassVar
 
 from ..._subjects import Subjects
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
+from ...messaging._durable_stream_monitor import StreamMonitor
 from ...messaging._durable_streams import DurableStreams, content_spec
-from ...messaging._history import history_spec
-from ...messaging._stream_monitor import StreamMonitor
+from ...messaging._realm_event_history import history_spec
 from ...transports._interface import StreamLimits
 from .._credentials import read_secret
 from .._enrolment_signatures import Issuers
@@ -35,14 +35,14 @@ from ..electorate import Electorate, EpochSet, verified_epoch_set
 from ..electorate._codec import issuer_of
 from ..electorate._voter_register import Register
 from ..realm._admission_config import read_demands
-from ..realm._folder import ACCOUNT_JWT, JOIN_KEY, signing_key
 from ..realm._identity_issuer import REENTRY_S, VALID_S
 from ..realm._jwt import decode, revocations
+from ..realm._operator_folder import ACCOUNT_JWT, JOIN_KEY, signing_key
 from ..realm._permissions import Layout
 from ..realm._registry_file import BOOKS, RegistryFile, open_books, read_books
-from ..realm._state import REALM, read_state
+from ..realm._state_file import REALM, read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
-from ._decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy, policy_of
+from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy, policy_of
 from ._stream_specs import BUCKET_BYTES, stream_specs
 from ._voter_set_publisher import VoterSetPublisher, with_seats
 

@@ -6,7 +6,7 @@ from ...messaging._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spe
 from ...transports._stream_specs import FOREVER, ONE, StreamLimits, StreamSpec, default
 from ..electorate._voter_set_follower import epochs_stream
 from ..realm._permissions import bucket_of, leases_of
-from ..realm._state import RealmState
+from ..realm._state_file import RealmState
 
 __all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import sha256
 
-from ...agents._context import Context
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, Conflict
 from ..electorate._model import EpochSet, Member
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject

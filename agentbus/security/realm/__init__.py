@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ._creation import create
-    from ._folder import RealmFolder
     from ._identity_issuer import Wanted
+    from ._operator_folder import RealmFolder
     from ._permissions import Layout
     from ._server_process import serve_realm
 else:
@@ -17,7 +17,7 @@ else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "agentbus.security.realm._folder": ("RealmFolder",),
+            "agentbus.security.realm._operator_folder": ("RealmFolder",),
             "agentbus.security.realm._creation": ("create",),
             "agentbus.security.realm._identity_issuer": ("Wanted",),
             "agentbus.security.realm._permissions": ("Layout",),

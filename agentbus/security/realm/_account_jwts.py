@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from .._keys import KeyPair, Kind
+from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._jwt import AccountLimits, account_claims, encode, operator_claims, system_user_claims
 from ._permissions import exports_of, imports_of, permissions
-from ._state import RealmState
+from ._state_file import RealmState
 
 MOVE_S = 86400
 """Validity in seconds of the user that migrates a realm's data into a cluster."""

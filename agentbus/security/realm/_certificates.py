@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
-from .._model import MissingPackage
+from .._enrolment_model import MissingPackage
 
 try:
     from cryptography import x509

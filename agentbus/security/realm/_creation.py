@@ -10,16 +10,16 @@ from pathlib import Path
 
 from ...errors import ConfigurationError
 from .._credentials import RealmFile, write_secret
-from .._keys import KeyPair, Kind
+from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._admission_config import AdmissionConfig, write_demands
 from ._certificates import authority, server_certificate
-from ._folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
 from ._identity_issuer import LONGEST_S, Wanted
+from ._operator_folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
 from ._permissions import ROLES, Layout
 from ._server_config import ServerLimits
 from ._server_folders import address, hosts_of_servers
-from ._state import REALM, RealmState
+from ._state_file import REALM, RealmState
 
 _README = """The keys of this realm's operator, of its accounts and of its certificate authority.
 

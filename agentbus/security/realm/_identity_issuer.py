@@ -13,9 +13,9 @@ from dataclasses import dataclass, field, replace
 from ..._subjects import check_name
 from ...errors import ConfigurationError
 from .._credentials import RealmFile, Reentry
+from .._enrolment_model import Enrolment
 from .._enrolment_signatures import signed_enrolment
-from .._keys import KeyPair, Kind, public_nkey
-from .._model import Enrolment
+from .._nkeys import KeyPair, Kind, public_nkey
 from ._jwt import encode, user_claims
 
 VALID_S = 3600

@@ -18,7 +18,7 @@ from typing import Any, cast
 
 from ...errors import ConfigurationError, Unauthorized
 from .._credentials import FormerIssuer, former_of
-from .._keys import KeyPair, Kind, key_of, verified
+from .._nkeys import KeyPair, Kind, key_of, verified
 from ._permissions import Permissions
 
 _HEADER = {"typ": "JWT", "alg": "ed25519-nkey"}

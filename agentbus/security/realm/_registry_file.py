@@ -20,7 +20,7 @@ from typing import Any
 from ..._file_operations import lock
 from ...errors import Busy, ConfigurationError
 from .._credentials import read_secret, write_secret
-from .._model import Token
+from .._enrolment_model import Token
 from ..electorate._model import Member
 
 BOOKS = "register.json"

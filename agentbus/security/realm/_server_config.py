@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...transports.embedded._websocket import websocket
+from ...transports.embedded._websocket_config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
 """The pings between the servers of a cluster. A hung server is dropped after about 6 s instead of nats-server's

@@ -15,7 +15,7 @@ from ...errors import NotConnected, ServerFailed
 from ...transports.embedded._guardian_launcher import find_server
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import trusting
-from ._folder import RealmFolder
+from ._operator_folder import RealmFolder
 from ._server_config import with_websocket
 
 OUTPUT = "server.out"

@@ -12,13 +12,13 @@ from contextlib import suppress
 from typing import ClassVar
 
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on, on_start
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import AgentBusError
 from ...faults import FALSE_ACCUSER, LYING, MISBEHAVING, Fault
 from ...limits import BROKEN, INVALID, KEPT, Principal
-from .._keys import public_nkey
+from .._nkeys import public_nkey
 from ..electorate import Electorate
 from ._machine import ScoreConfig, Scores
 from ._model import Departed, Did, Introduced, Level, Moved

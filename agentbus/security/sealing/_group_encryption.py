@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError, Message
 
 from ...errors import Unauthorized
 from ...messaging._serialization import full_name
-from .._keys import KEY_BYTES, KeyPair, public_nkey, verified
+from .._nkeys import KEY_BYTES, KeyPair, public_nkey, verified
 from ._codec import EpochKey, GroupEpoch, Sealed, bound, epoch_bytes, header
 from ._model import Epoch
 from ._recipient_encryption import NONCE_BYTES, decrypted, encrypted, seal, unseal

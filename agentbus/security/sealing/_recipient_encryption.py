@@ -21,7 +21,7 @@ from nacl.exceptions import CryptoError
 
 from ...errors import SchemaMismatch, Unauthorized
 from ...messaging._serialization import full_name
-from .._keys import KeyPair, public_nkey
+from .._nkeys import KeyPair, public_nkey
 from ._codec import Sealed, header
 
 M = TypeVar("M", bound=Message)

@@ -12,11 +12,11 @@ from google.protobuf.message import Message
 
 from ..._subjects import check_name
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on, on_start
+from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected, Unauthorized
-from .._keys import KEY_BYTES, KeyPair, key_of, public_nkey
+from .._nkeys import KEY_BYTES, KeyPair, key_of, public_nkey
 from ._codec import GroupEpoch, GroupKeyRequest, Sealed
 from ._group_encryption import (
     announced,

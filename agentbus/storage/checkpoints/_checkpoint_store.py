@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ..._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed
 from ...transports._interface import MAX_BATCH
-from .._model import Delete, Put, Store
+from .._store_interface import Delete, Put, Store
 from ._codec import Head, joined, read_head, split
 
 Upgrade = Callable[[bytes, int], bytes | None]

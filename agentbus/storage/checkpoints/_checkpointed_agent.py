@@ -12,11 +12,11 @@ from typing import ClassVar, Protocol, runtime_checkable
 from google.protobuf.message import Message
 
 from ...agents._agent import Agent
-from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop
+from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...transports._stream_specs import ONE, default
-from .._bucket import Bucket
+from .._key_value_bucket import Bucket
 from ._checkpoint_store import Checkpoints
 
 TICK_S = 1.0

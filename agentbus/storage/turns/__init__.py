@@ -16,8 +16,8 @@ See also `Node.follow`, `Node.cancel` and `Context.step`.
 from __future__ import annotations
 
 from ...errors import TurnCancelled
-from ._context import lasting_id, step_in_pieces, sub_turn
 from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
+from ._replaying_context import lasting_id, step_in_pieces, sub_turn
 
 __all__ = [
     "TurnCancelled",

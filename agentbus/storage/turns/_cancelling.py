@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from ...agents._cross_thread_calls import in_loop
-from ...agents._requests import Speaker
-from ...messaging._port import Port
+from ...agents._request_and_gather import Speaker
+from ...messaging._sending_port import Port
 from ._codec import CancelTurn, TurnCancelled
 from ._journal_store import JournalStore
 from ._journal_writer import key_of

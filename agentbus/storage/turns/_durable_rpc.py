@@ -14,21 +14,21 @@ from typing import Any, Literal, NoReturn, TypeVar
 from google.protobuf.message import Message
 
 from ...agents._agent import Agent
+from ...agents._behavior_collection import Answer, Rpc, add
 from ...agents._behavior_specs import AT_ONCE, Backoff, OnSpec, RpcSpec
-from ...agents._context import Context
 from ...agents._decorators import rpc
-from ...agents._registration import Answer, Rpc, add
+from ...agents._handler_context import Context
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
-from ...messaging._history import keep_private
 from ...messaging._port_replies import send_note
+from ...messaging._realm_event_history import keep_private
 from ...messaging._serialization import Signs, full_name
 from ...runtime._agent_statistics import TURNS_OF
-from ...runtime._call_metering import turn_outcomes
+from ...runtime._model_and_tool_metrics import turn_outcomes
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
 from ._journal_reader import BEGUN_S, JournalReader
 from ._journal_store import BUCKET, JournalStore
 from ._model import SILENT_S
-from ._runner import count_error, run
+from ._turn_runner import count_error, run
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

@@ -8,14 +8,14 @@ from typing import Generic, Self, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from ...agents._call_validation import is_number
 from ...agents._cross_thread_calls import in_loop
+from ...agents._send_argument_validation import is_number
 from ...agents._streamed_replies import Answer
 from ...errors import Closed, ConfigurationError, SchemaMismatch, TurnCancelled
-from ...messaging._port import Port
+from ...messaging._sending_port import Port
 from ...messaging._serialization import full_name
-from .._bucket import Bucket
-from .._model import Entry as Value
+from .._key_value_bucket import Bucket
+from .._store_interface import Entry as Value
 from ._codec import decode
 from ._journal_store import JournalStore
 from ._journal_writer import key_of

@@ -9,7 +9,7 @@ from contextlib import suppress
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...transports._stream_specs import default
-from .._bucket import Bucket
+from .._key_value_bucket import Bucket
 from ._journal_writer import TurnJournal, key_of
 
 BUCKET = "checkpoints"

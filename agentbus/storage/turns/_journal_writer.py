@@ -13,7 +13,7 @@ from contextlib import suppress
 from hashlib import sha256
 
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, PayloadTooLarge, StorageFailed, StorageFull
-from .._model import Delete, Store
+from .._store_interface import Delete, Store
 from ._codec import HEAD, decode, encode
 from ._machine import Entry, ReplayState, TurnClaimed, TurnEnded
 from ._model import TurnLost, cancelled, missing

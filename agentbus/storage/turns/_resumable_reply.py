@@ -14,10 +14,10 @@ from contextlib import suppress
 from google.protobuf.message import Message
 
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
-from ...messaging._port import Port
+from ...messaging._reply_stream_reader import ResponderStream, StreamingCall
 from ...messaging._request_call import RequestCall, Responder
+from ...messaging._sending_port import Port
 from ...messaging._serialization import Pace
-from ...messaging._stream_reader import ResponderStream, StreamingCall
 from ._codec import JoinTurn, TurnJoined
 from ._journal_reader import JournalReader
 from ._journal_store import TIMEOUT_S, JournalStore

@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 from agentbus.errors import ConfigurationError, UnknownScheme
 from agentbus.transports.embedded._server_guardian import LOG, RUN_CONFIG
-from agentbus.transports.embedded._websocket import websocket
+from agentbus.transports.embedded._websocket_config import websocket
 
 DEFAULT_NAME = "default"
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")

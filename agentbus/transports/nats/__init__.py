@@ -1,6 +1,6 @@
 """The transport for ``nats://`` and ``tls://``, which connects to a nats-server."""
 
-from ._endpoint import Endpoint
+from ._broker_url import Endpoint
 from ._statistics import NatsStatistics
 from ._transport import NatsTransport
 

@@ -24,7 +24,7 @@ from ..._backoff import backoff_s
 from ...errors import AgentBusError
 from .._interface import TOGETHER_S, Headers, Stored, UnsequencedMessage
 from .._stream_specs import MESSAGE_ID
-from ._api_requests import JetStreamTransport, Question
+from ._jetstream_api_requests import JetStreamTransport, Question
 
 FEWEST = 4
 """The number of messages in one loop iteration that enables batching for the next iteration."""

@@ -34,7 +34,7 @@ from typing import Any, Protocol
 from weakref import WeakSet
 
 from ...errors import NotConnected, PayloadTooLarge
-from ._protocol import PING, PONG, ParserSubscription, ProtocolParser, SubscriptionLookup, WireError
+from ._protocol_parser import PING, PONG, ParserSubscription, ProtocolParser, SubscriptionLookup, WireError
 
 PING_INTERVAL_S = 1.0
 SILENT_PINGS = 2

@@ -23,7 +23,7 @@ from collections.abc import Callable, Mapping
 
 from .._interface import Headers
 from ._connection import NatsConnection
-from ._protocol import ParserSubscription, SubscriptionLookup
+from ._protocol_parser import ParserSubscription, SubscriptionLookup
 from ._subscriptions import NatsSubscription
 
 ROUND_TRIP_S = 2.0

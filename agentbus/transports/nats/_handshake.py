@@ -29,9 +29,9 @@ from nats.aio.client import Client, RawCredentials
 from nats.aio.transport import TcpTransport
 
 from ...errors import ConfigurationError, NotConnected, Unauthorized
+from ._broker_url import Endpoint, EndpointServer
 from ._connection import ConnectionOwner, NatsConnection
-from ._endpoint import Endpoint, EndpointServer
-from ._protocol import SubscriptionLookup
+from ._protocol_parser import SubscriptionLookup
 
 MAX_BYTES = 1 << 20
 """The maximum size of a ``.creds`` file. A real file has a few kilobytes."""

@@ -19,8 +19,8 @@ from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
 from .._stream_specs import DetailedPosition
-from ._api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 from ._batch_publisher import BatchPublisher
+from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 
 FIRST_TRY_S = 1.0
 """The timeout of the first attempt in seconds. It doubles after each timeout, up to `LONGEST_TRY_S`."""

@@ -19,8 +19,8 @@ from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
 from .._stream_specs import own_headers
-from ._api_requests import JetStreamTransport
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
+from ._jetstream_api_requests import JetStreamTransport
 from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
 
 FORGOTTEN_S = 10.0

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from ..._subjects import matches
 from ...errors import Unauthorized
 from .._interface import Denial
-from ._protocol import ParserSubscription
+from ._protocol_parser import ParserSubscription
 from ._subscriptions import SubscriptionRegistry
 
 SUBJECTS = 1024

@@ -24,8 +24,8 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import ConsumerSpec, Headers, Job, Subscription
-from ._api_requests import ACK, JetStreamTransport
 from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream, nanoseconds
+from ._jetstream_api_requests import ACK, JetStreamTransport
 
 HEARTBEAT_S = 2.0
 TICK_S = 1.0

@@ -20,12 +20,12 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, ConfigurationError, NotConnected, Unauthorized
 from .._interface import LinkState, LinkWatcher
+from ._broker_url import Endpoint, servers
 from ._connection import NatsConnection
 from ._connection_handover import LINGER_S, ROUND_TRIP_S, Handover, last_answers
-from ._endpoint import Endpoint, servers
 from ._handshake import SERVER_FLOOR, TlsRefused, open_link, version_of
 from ._permission_errors import PermissionErrorTracker
-from ._protocol import ParserSubscription, SubscriptionLookup
+from ._protocol_parser import ParserSubscription, SubscriptionLookup
 from ._statistics import FaultLog
 from ._subscriptions import NatsSubscription, SubscriptionRegistry
 

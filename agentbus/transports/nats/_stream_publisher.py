@@ -24,10 +24,10 @@ from dataclasses import replace
 from ...errors import Conflict, NotConnected, StorageFailed
 from .._interface import TOGETHER_S, Headers, Stored, Write
 from .._stream_specs import MESSAGE_ID, stamped, stamped_batch
-from ._api_requests import ApiReply
 from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream
-from ._protocol import encode_headers
+from ._jetstream_api_requests import ApiReply
+from ._protocol_parser import encode_headers
 
 _WRONG_LAST = (10071, 10164)
 _WRONG_LAST_ID = 10070

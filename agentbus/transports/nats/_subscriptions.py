@@ -10,7 +10,7 @@ from ..._subjects import check_subject
 from ...errors import SubjectError
 from .._interface import Receiver
 from ._connection import NatsConnection
-from ._protocol import LONGEST_SUBJECT, ParserSubscription, sub_line, unsub_line
+from ._protocol_parser import LONGEST_SUBJECT, ParserSubscription, sub_line, unsub_line
 
 
 class NatsSubscription(ParserSubscription):

@@ -1,9 +1,9 @@
 """The NATS transport, which uses core NATS for live messages and JetStream for durable messages.
 
 This module holds the state that outlives a connection, which the code calls a link. `_reconnect` keeps a connection up,
-`_handshake` opens it with nats-py, and `_connection` reads, writes and monitors it. `_protocol` parses and encodes, and
-`_subscriptions` tracks subscriptions. Durable messages go through `_jetstream` and its users `_stream_publisher`,
-`_batch_publisher`, `_stream_messages`, `_pull_consumer` and `_ordered_consumer`.
+`_handshake` opens it with nats-py, and `_connection` reads, writes and monitors it. `_protocol_parser` parses and
+encodes, and `_subscriptions` tracks subscriptions. Durable messages go through `_jetstream` and its users
+`_stream_publisher`, `_batch_publisher`, `_stream_get_and_delete`, `_pull_consumer` and `_ordered_consumer`.
 
 Invariants:
 
@@ -40,17 +40,17 @@ from .._interface import (
     Subscription,
     Write,
 )
-from ._api_requests import ACK, Question
+from ._broker_url import Endpoint, servers
 from ._connection import too_large
-from ._endpoint import Endpoint, servers
 from ._jetstream import JetStream
+from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
 from ._permission_errors import PermissionErrorTracker
-from ._protocol import ParserSubscription, checked_subject, encode_headers
+from ._protocol_parser import ParserSubscription, checked_subject, encode_headers
 from ._pull_consumer import PullConsumer
 from ._reconnect import ConnectionSupervisor
 from ._statistics import FaultLog, NatsStatistics
-from ._stream_messages import StreamMessageApi
+from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
 from ._subscriptions import NatsSubscription, SubscriptionRegistry
 

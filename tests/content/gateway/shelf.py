@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from agentbus.content._cid import RAW, Buffer, Cid, cid_of
-from agentbus.content._dag import DagLink, DagNode, NodeKind
+from agentbus.content._dag_pb import DagLink, DagNode, NodeKind
 from agentbus.content._file_dag import Write, write_node
 from agentbus.content._folder_dag import build_folder
 from agentbus.content.store import BlockStore, Tree

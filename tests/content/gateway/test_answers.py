@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from agentbus.content.gateway._path_resolution import PublicBlocks
-from agentbus.content.gateway._request import read_request
+from agentbus.content.gateway._request_parsing import read_request
 from agentbus.content.gateway._response import PIECE, answer
 
 from .shelf import add, file, open_store

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content.gateway._request import GatewayRefusal, GatewayRequest, read_request
+from agentbus.content.gateway._request_parsing import GatewayRefusal, GatewayRequest, read_request
 
 ROOT = cid_of(RAW, b"hello")
 URL = f"/ipfs/{ROOT}"

@@ -12,7 +12,7 @@ from agentbus.content._cid import DAG_PB, Cid
 from agentbus.content._folder_dag import build_folder
 from agentbus.content.gateway import _path_resolution as blocks_module
 from agentbus.content.gateway._path_resolution import PublicBlocks, find, walk
-from agentbus.content.gateway._request import GatewayRefusal, GatewayRequest
+from agentbus.content.gateway._request_parsing import GatewayRefusal, GatewayRequest
 from agentbus.content.store import BlockStore
 from agentbus.errors import ContentInvalid
 

@@ -18,7 +18,7 @@ from multidict import CIMultiDictProxy
 
 from agentbus.content._car import read_car
 from agentbus.content._cid import Cid
-from agentbus.content._dag import DagLink
+from agentbus.content._dag_pb import DagLink
 from agentbus.content._file_dag import FileBuilder, Write
 from agentbus.content.gateway import Gateway, serve
 from agentbus.content.store import BlockStore

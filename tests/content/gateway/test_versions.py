@@ -7,9 +7,9 @@ from pathlib import Path
 
 from agentbus.content._car import frame, read_car, write_header
 from agentbus.content._cid import BASE58, DAG_PB, Cid, CidV0, cid_of
-from agentbus.content._dag import DagLink, DagNode, NodeKind, encode_node
+from agentbus.content._dag_pb import DagLink, DagNode, NodeKind, encode_node
 from agentbus.content.gateway._path_resolution import PublicBlocks
-from agentbus.content.gateway._request import read_request
+from agentbus.content.gateway._request_parsing import read_request
 from agentbus.content.gateway._response import answer
 from tests.cli.test_content import Shell
 

@@ -15,7 +15,7 @@ from agentbus.content._add import Addition, add
 from agentbus.content._large_messages import LargeMessageStore
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
-from agentbus.messaging._large_send import MOST
+from agentbus.messaging._large_message_sender import MOST
 from agentbus.messaging._serialization import LargeMessage
 from tests.nats_server import NatsServer
 from tests.waiting import until

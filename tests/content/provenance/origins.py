@@ -8,9 +8,9 @@ from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.provenance._in_toto_statement import Origin
 from agentbus.content.provenance._signed_statements import OriginClaim, Proof
 from agentbus.errors import NotYetTrusted, Unauthorized
+from agentbus.security._enrolment_model import Enrolment
 from agentbus.security._enrolment_signatures import signed_enrolment, verified_enrolment
-from agentbus.security._keys import KeyPair, Kind, verified
-from agentbus.security._model import Enrolment
+from agentbus.security._nkeys import KeyPair, Kind, verified
 
 NOW_S = 1_800_000_000
 ISSUER = KeyPair(b"i" * 32, Kind.ACCOUNT)

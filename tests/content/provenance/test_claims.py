@@ -15,7 +15,7 @@ from securesystemslib.signer import SSlibKey
 from agentbus.content.provenance._dsse_envelope import MAX_ENVELOPE, decode_envelope, signable
 from agentbus.content.provenance._signed_statements import Proof, read_claim, stated
 from agentbus.errors import ContentInvalid
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 
 from .origins import NodeKey, art, check, enrolment, origin
 

@@ -25,7 +25,7 @@ from agentbus.content.provenance._in_toto_statement import (
 )
 from agentbus.content.provenance._signed_statements import stated
 from agentbus.errors import ContentInvalid
-from agentbus.security._keys import KeyPair
+from agentbus.security._nkeys import KeyPair
 
 from .origins import NodeKey, art, enrolment, origin
 

@@ -12,8 +12,8 @@ import pytest
 from agentbus.content.store import BlockStore, Tree
 from agentbus.content.store import _block_store as blocks
 from agentbus.content.store import _segments as segments
+from agentbus.content.store._disk_space import RESERVE_BYTES, DiskReserve
 from agentbus.content.store._index import Index
-from agentbus.content.store._space import RESERVE_BYTES, DiskReserve
 from agentbus.errors import ContentFailed, ContentStoreFull
 
 from .blocks import LIMIT, add, block, stored, whole

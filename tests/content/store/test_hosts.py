@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from agentbus import Node
-from agentbus.content.store import BlockStore, _host
+from agentbus.content.store import BlockStore, _machine_info
 from agentbus.errors import ContentFailed
 
 from .blocks import LIMIT, REALM, add, block, whole
@@ -83,15 +83,15 @@ def test_copy_of_a_store_has_an_id_of_its_own(tmp_path):
 
 @pytest.mark.parametrize(("hardware", "same"), [("adapter 1", True), ("adapter 2", False)])
 def test_store_keeps_its_id_after_a_restart_but_not_on_another_machine(tmp_path, monkeypatch, hardware, same):
-    monkeypatch.setattr(_host, "location", lambda _: ("boot1:inode", "adapter 1"))
+    monkeypatch.setattr(_machine_info, "location", lambda _: ("boot1:inode", "adapter 1"))
     before = id_of(tmp_path)
-    monkeypatch.setattr(_host, "location", lambda _: ("boot2:inode", hardware))
+    monkeypatch.setattr(_machine_info, "location", lambda _: ("boot2:inode", hardware))
     assert (id_of(tmp_path) == before) is same
 
 
 @pytest.fixture
 def nfs(tmp_path, monkeypatch):
-    monkeypatch.setattr(_host, "_mounts", lambda: [("/", "ext4"), (str(tmp_path.resolve()), "nfs4")])
+    monkeypatch.setattr(_machine_info, "_mounts", lambda: [("/", "ext4"), (str(tmp_path.resolve()), "nfs4")])
     return tmp_path / "store"
 
 
@@ -107,7 +107,7 @@ def test_network_store_is_refused_while_another_machine_has_it_open(nfs, monkeyp
         add(store, "a")
         (owner,) = (nfs / "leases").iterdir()
         id_of(nfs)
-        monkeypatch.setattr(_host, "machine", lambda: "elsewhere")
+        monkeypatch.setattr(_machine_info, "machine", lambda: "elsewhere")
         with pytest.raises(ContentFailed, match=r"another machine .* AGENTBUS_CONTENT"):
             id_of(nfs)
         add(store, "b")
@@ -131,7 +131,7 @@ def test_read_only_store_is_read_and_left_as_it_is(tmp_path, monkeypatch, state)
             ignore = shutil.ignore_patterns("*-shm") if "without" in state else None
             folder = shutil.copytree(folder, tmp_path / "image", ignore=ignore)
         before = files(folder)
-        monkeypatch.setattr(_host, "why_read_only", lambda _: "it is on a read-only mount")
+        monkeypatch.setattr(_machine_info, "why_read_only", lambda _: "it is on a read-only mount")
         with opened(folder) as store, store.reading(root):
             assert whole(store, "a")
             assert store.verify().ok
@@ -144,7 +144,7 @@ def test_read_only_store_is_read_and_left_as_it_is(tmp_path, monkeypatch, state)
 def test_read_only_store_shows_what_its_owner_adds_later(tmp_path, monkeypatch):
     id_of(tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(_host, "why_read_only", lambda _: "it is on a read-only mount")
+        patch.setattr(_machine_info, "why_read_only", lambda _: "it is on a read-only mount")
         reader = BlockStore(tmp_path, limit=LIMIT)
     assert reader.get(block("a/0")[0]) is None
     with opened(tmp_path) as owner:

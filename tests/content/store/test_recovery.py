@@ -12,7 +12,7 @@ import pytest
 from agentbus import Node
 from agentbus.content._add import Addition, add, blocks
 from agentbus.content.gateway._path_resolution import PublicBlocks
-from agentbus.content.store import RECOVERED, BlockStore, Tree, _recovery
+from agentbus.content.store import RECOVERED, BlockStore, Tree, _index_recovery
 
 from .blocks import REALM, stored
 
@@ -109,7 +109,7 @@ def test_interrupted_repair_is_continued(tmp_path, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, opened(tmp_path) as store:
-        patch.setattr(_recovery.Recovery, "_adopt", interrupt)
+        patch.setattr(_index_recovery.Recovery, "_adopt", interrupt)
         with pytest.raises(KeyboardInterrupt):
             store.verify(repair=True)
     with opened(tmp_path) as store:

@@ -19,7 +19,7 @@ from agentbus.content.transfer._codec import read_subject
 from agentbus.errors import AgentBusError
 from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
-from agentbus.messaging._port import Port
+from agentbus.messaging._sending_port import Port
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
 

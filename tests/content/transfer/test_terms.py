@@ -10,7 +10,7 @@ import pytest
 from agentbus.content._file_dag import FileBuilder
 from agentbus.content.store import Tree
 from agentbus.content.transfer._codec import ProviderRecord
-from agentbus.content.transfer._sources import NOBODY, common
+from agentbus.content.transfer._download_sources import NOBODY, common
 
 from .nodes import REALM, peer
 

@@ -8,7 +8,7 @@ import pytest
 
 from agentbus import Agent, Context, on_start, rpc
 from agentbus.conversations import Ask, Part
-from agentbus.conversations._chat_values import Usage
+from agentbus.conversations._chat_types import Usage
 from agentbus.conversations.budgets import Budget, declare, list_budgets, reserve
 from agentbus.errors import BudgetExceeded, ConfigurationError, StorageFailed
 from agentbus.runtime._node import Node

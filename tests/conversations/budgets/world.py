@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from agentbus import Agent, Context, on, on_start, on_stop, rpc
 from agentbus.conversations import Ask, Part
-from agentbus.conversations._chat_values import Usage
+from agentbus.conversations._chat_types import Usage
 from agentbus.conversations.budgets import Budget, BudgetWarning, Tills, reserve
 from agentbus.errors import BudgetExceeded
 from agentbus.testing import Simulation

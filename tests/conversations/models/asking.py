@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
-from agentbus.conversations._chat_values import AnswerPiece, Provider, Said, ToolDefinition
+from agentbus.conversations._chat_types import AnswerPiece, Provider, Said, ToolDefinition
 from agentbus.conversations.models import Model
 from agentbus.conversations.models._declaration import OpenModel
 from agentbus.conversations.models._function_model import Function

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from openai.types.chat import ChatCompletionChunk
 
-from agentbus.conversations._chat_values import AnswerPiece, Call, Usage
+from agentbus.conversations._chat_types import AnswerPiece, Call, Usage
 from agentbus.conversations.models._stream_assembly import AnswerAssembler
 from agentbus.errors import AnswerBroken, AnswerCutOff, ModelFailed
 

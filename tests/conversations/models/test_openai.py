@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations._chat_values import Call, Said, Usage
+from agentbus.conversations._chat_types import Call, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.conversations.models import _openai_client as openai
 from agentbus.conversations.models._function_model import Function

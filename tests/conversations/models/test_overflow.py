@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models._overflow import ContextOverflow, overflow_of
+from agentbus.conversations.models._context_overflow_errors import ContextOverflow, overflow_of
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations._chat_values import AnswerPiece, Call, Said, ToolDefinition, Usage
+from agentbus.conversations._chat_types import AnswerPiece, Call, Said, ToolDefinition, Usage
 from agentbus.conversations.models import Model
 from agentbus.errors import AnswerBroken, ConfigurationError, NotRecorded
 from agentbus.testing._simulation import Simulation

@@ -9,7 +9,7 @@ import sys
 import pytest
 from openai import AsyncOpenAI
 
-from agentbus.conversations._chat_values import Call, Said, Usage
+from agentbus.conversations._chat_types import Call, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.conversations.models import _scripted_server as scripted_server
 from agentbus.conversations.models._scripted_server import Chunk, Fault, ScriptedServer

@@ -11,7 +11,7 @@ from agentbus.content._add import Addition
 from agentbus.content.store import Tree
 from agentbus.conversations import Ask, Attachment, Model, Part, delete_session
 from agentbus.conversations.sessions import list_sessions, read_session
-from agentbus.conversations.sessions._attachments import LARGEST, MISSING
+from agentbus.conversations.sessions._image_attachments import LARGEST, MISSING
 from agentbus.errors import ContentNotFound, ModelRefused, NotRecorded, PayloadTooLarge, SchemaMismatch, Unauthorized
 from tests.security.realms.world import World
 from tests.waiting import until

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from agentbus import Agent, Context, Node, on_start
-from agentbus.conversations._chat_values import Call, Image, Said
+from agentbus.conversations._chat_types import Call, Image, Said
 from agentbus.conversations.sessions import delete_session, read_session, session
 from agentbus.errors import StorageFull
 from agentbus.storage import Bucket

@@ -8,9 +8,9 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, Context, every
-from agentbus.conversations._chat_values import Call, Said
+from agentbus.conversations._chat_types import Call, Said
 from agentbus.conversations.sessions import SessionLost, session
-from agentbus.conversations.sessions._history_editing import joined
+from agentbus.conversations.sessions._history_trimming import joined
 from agentbus.errors import AgentBusError
 from agentbus.testing import Simulation
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, on_start
-from agentbus.conversations._chat_values import Said
+from agentbus.conversations._chat_types import Said
 from agentbus.conversations.sessions import delete_session, list_sessions, session
 from agentbus.errors import Unauthorized
 from tests.security.realms.world import World

@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on_start, rpc
-from agentbus.conversations._chat_values import Call, Said
+from agentbus.conversations._chat_types import Call, Said
 from agentbus.conversations.sessions import (
     SessionFull,
     SessionInfo,
@@ -19,7 +19,7 @@ from agentbus.conversations.sessions import (
     list_sessions,
     session,
 )
-from agentbus.conversations.sessions._history_editing import NO_RESULT
+from agentbus.conversations.sessions._history_trimming import NO_RESULT
 from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.conversations._chat_values import Call, Said
+from agentbus.conversations._chat_types import Call, Said
 from agentbus.conversations.sessions._codec import FORMAT, decode, decode_head, encode, encode_head
-from agentbus.conversations.sessions._history_editing import NO_RESULT, closing, joined, oldest, open_calls
+from agentbus.conversations.sessions._history_trimming import NO_RESULT, closing, joined, oldest, open_calls
 from agentbus.conversations.sessions._model import Head
 from agentbus.conversations.sessions._open_and_list import check_session, key_of
 from agentbus.errors import CheckpointInvalid, ConfigurationError, SubjectError

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import pytest
 from pydantic import AfterValidator, Field
 
-from agentbus.conversations._chat_values import Call
+from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import as_tool, toolbox
 from agentbus.conversations.tools._tool_spec import read_docstring
 

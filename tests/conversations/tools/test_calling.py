@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from agentbus import Node
-from agentbus.conversations._chat_values import Call
+from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import as_tool, toolbox
-from agentbus.conversations.tools._results import LONGEST, cut
+from agentbus.conversations.tools._result_formatting import LONGEST, cut
 from agentbus.testing import Simulation
 
 from .world import Library, Talker, simulated

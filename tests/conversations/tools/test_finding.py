@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Context
-from agentbus.conversations._chat_values import Call
+from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import find, tool, toolbox, wanted
 from agentbus.testing import Simulation
 

@@ -14,7 +14,7 @@ from agentbus.security.realm._creation import create
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
-from agentbus.testing._cluster import free_ports
+from agentbus.testing._nats_cluster import free_ports
 from tests.security.approvals.world import ANNA, say, waiting
 from tests.security.realms.world import World
 

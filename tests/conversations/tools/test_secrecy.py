@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, Node
 from agentbus.approvals import Question, Settle
-from agentbus.conversations._chat_values import Call
+from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import find, tool, toolbox
 from agentbus.errors import Refused
 

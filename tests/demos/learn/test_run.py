@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.demos.learn._options import parse
+from agentbus.demos.learn._cli_options import parse
 from tests.demos.test_command import WITHOUT, command
 from tests.examples.programs import finish, processes_with, start, until
 

@@ -11,10 +11,10 @@ import pytest
 from rich.console import Console
 from rich.live import Live
 
+from agentbus.demos.learn._cli_options import LearningPlan
 from agentbus.demos.learn._html_report import page
-from agentbus.demos.learn._options import LearningPlan
 from agentbus.demos.learn._run_history import Absence, LearningHistory
-from agentbus.demos.learn._screen import LearningLiveView, sentence, show_result
+from agentbus.demos.learn._terminal_output import LearningLiveView, sentence, show_result
 
 
 def tell(story: LearningHistory, name: str, number: int, accuracy: float, now_s: float, **left_out: str) -> None:

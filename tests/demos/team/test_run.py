@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.demos.team._model_script import script
-from agentbus.demos.team._options import parse
+from agentbus.demos.team._cli_options import parse
+from agentbus.demos.team._scripted_model_replies import script
 from tests.demos.learn.test_run import nothing_is_left
 from tests.demos.test_command import WITHOUT, command
 from tests.examples.programs import finish, start

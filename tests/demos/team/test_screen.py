@@ -9,13 +9,13 @@ import pytest
 from rich.console import Console
 
 from agentbus import Context, DeadlineExceeded
-from agentbus.bidding._contracts import Deal, Winner
+from agentbus.bidding._awarded_jobs import Deal, Winner
 from agentbus.conversations import Part
 from agentbus.demos.team._agents import REPORT, Subtask
 from agentbus.demos.team._approval_prompt import ApprovalPrompt
-from agentbus.demos.team._model_script import LUNCH, script
 from agentbus.demos.team._run_history import TeamHistory
-from agentbus.demos.team._screen import TeamLiveView, Transcript, show_result
+from agentbus.demos.team._scripted_model_replies import LUNCH, script
+from agentbus.demos.team._terminal_output import TeamLiveView, Transcript, show_result
 
 NAMES = ("anna", "bert", "carla")
 

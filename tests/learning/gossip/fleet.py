@@ -9,7 +9,7 @@ import numpy as np
 
 from agentbus import Agent
 from agentbus.learning._model import Plan, Update
-from agentbus.learning._weights import Array, Weights
+from agentbus.learning._weight_serialization import Array, Weights
 from agentbus.learning.gossiping import Gossip
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.learning._weights import Vector
+from agentbus.learning._weight_serialization import Vector
 from agentbus.learning.gossiping import Graph, complete, exponential, ring
 from agentbus.learning.gossiping._push_sum import Mean, PushSumShare, PushSumState, mean
 from agentbus.learning.gossiping._topologies import Links, masses

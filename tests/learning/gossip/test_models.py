@@ -5,9 +5,9 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning import Gossip, Update, links, masks
-from agentbus.learning._layout import NamedWeights
-from agentbus.learning._weights import forms
-from agentbus.learning.gossiping import _frozen_arrays
+from agentbus.learning._weight_layout import NamedWeights
+from agentbus.learning._weight_serialization import forms
+from agentbus.learning.gossiping import _frozen_weight_sync
 from agentbus.learning.gossiping._codec import ModelShare, run_id
 from agentbus.learning.gossiping._round_loop import ShareSender
 from agentbus.testing import Simulation
@@ -69,7 +69,7 @@ def test_frozen_arrays_do_not_travel_and_do_not_count_towards_the_limit(sizes):
 
 
 def test_peer_with_other_frozen_arrays_fetches_them_once(sizes, monkeypatch):
-    monkeypatch.setattr(_frozen_arrays, "CHUNK", 1024)
+    monkeypatch.setattr(_frozen_weight_sync, "CHUNK", 1024)
 
     async def scenario(sim):
         learners = {name: Tunes() for name in ("a", "b", "c", "0-late")}

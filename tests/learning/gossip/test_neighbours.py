@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus.learning.gossiping import complete
-from agentbus.learning.gossiping._neighbours import Neighbours
+from agentbus.learning.gossiping._neighbour_selection import Neighbours
 
 
 def circle() -> Neighbours:

@@ -11,7 +11,7 @@ from agentbus import Context, Node, Supervision, on
 from agentbus.errors import AgentStopped, Closed, ConfigurationError, TooFewReplies
 from agentbus.faults import Fault
 from agentbus.learning._model import Plan, Update
-from agentbus.learning._weights import Weights, forms
+from agentbus.learning._weight_serialization import Weights, forms
 from agentbus.learning.gossiping import Gossip, complete, links, ring
 from agentbus.learning.gossiping import _peer_discovery as meeting
 from agentbus.learning.gossiping._codec import ModelShare, run_id

@@ -9,11 +9,11 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning._weights import Vector
+from agentbus.learning._weight_serialization import Vector
 from agentbus.learning.privacy import SchemeClient, SchemeServer, client
 from agentbus.learning.privacy.homomorphic import homomorphic
-from agentbus.learning.privacy.homomorphic._ciphers import Cipher, Sum, new_key
-from agentbus.learning.privacy.homomorphic._protocol import DECRYPT, ENCRYPT, FIT, KEY, MAKE
+from agentbus.learning.privacy.homomorphic._aggregation_round import DECRYPT, ENCRYPT, FIT, KEY, MAKE
+from agentbus.learning.privacy.homomorphic._tenseal_encryption import Cipher, Sum, new_key
 
 SIZE = 5000  # two blocks
 NAMES = ("c1", "c2", "c3", "c4")

@@ -11,13 +11,13 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning._weights import Vector
+from agentbus.learning._weight_serialization import Vector
 from agentbus.learning.privacy import SchemeClient, client
 from agentbus.learning.privacy.masks import _messages as messages
 from agentbus.learning.privacy.masks import _secret_sharing as secret
 from agentbus.learning.privacy.masks import masks
-from agentbus.learning.privacy.masks._coordinator import MaskedRound
-from agentbus.learning.privacy.masks._learner import MaskedLearner
+from agentbus.learning.privacy.masks._coordinator_side import MaskedRound
+from agentbus.learning.privacy.masks._learner_side import MaskedLearner
 
 SIZE = messages.BLOCK + 5  # two blocks
 NAMES = tuple(f"c{number}" for number in range(10))

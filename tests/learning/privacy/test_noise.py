@@ -10,8 +10,8 @@ import pytest
 from scipy.stats import kstest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning.privacy._accounting import epsilon, sigma_for, total_epsilon
-from agentbus.learning.privacy._noise import clip_change, noise, noisy_gradients
+from agentbus.learning.privacy._epsilon_accounting import epsilon, sigma_for, total_epsilon
+from agentbus.learning.privacy._gaussian_noise import clip_change, noise, noisy_gradients
 
 AT = np.array([1.0, 2.0, 3.0, 4.0], np.float32)
 

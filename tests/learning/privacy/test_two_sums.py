@@ -7,7 +7,7 @@ import pytest
 
 from agentbus.learning import homomorphic, masks
 from agentbus.learning.privacy import client
-from agentbus.learning.privacy._two_sums import TwoSumsClient, TwoSumsServer
+from agentbus.learning.privacy._split_secure_aggregation import TwoSumsClient, TwoSumsServer
 
 AT = np.array([0.5, 1e9, -0.5, 0.01])
 TRAINED = np.array([True, False, True, False])

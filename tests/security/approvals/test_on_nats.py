@@ -279,14 +279,14 @@ def test_files_that_are_not_there_are_told(tmp_path: Path, capsys: pytest.Captur
 
 
 def test_a_missing_extra_is_told(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "agentbus.cli.commands._approve._approvals", raising=False)
+    monkeypatch.delitem(sys.modules, "agentbus.cli.commands._approve._list_and_answer", raising=False)
     monkeypatch.setitem(sys.modules, "agentbus.security", None)  # type: ignore[arg-type]
     assert main(["approve", "ls"]) == 1
     assert "ModuleNotFoundError" in capsys.readouterr().err  # no extra provides this module
     missing = ModuleNotFoundError("no nacl", name="nacl")
 
     def find(name: str, *_: object) -> None:
-        if name == "agentbus.cli.commands._approve._approvals":
+        if name == "agentbus.cli.commands._approve._list_and_answer":
             raise missing
 
     monkeypatch.setattr(sys, "meta_path", [SimpleNamespace(find_spec=find), *sys.meta_path])

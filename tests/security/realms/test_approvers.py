@@ -15,7 +15,7 @@ from agentbus.security import Credentials
 from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.approvals import Approvals
 from agentbus.security.approvals._signatures import Approvers
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._server_push_and_drift import push
 from tests.cli.commands import agentbus
 from tests.transports.nats_world import until
 

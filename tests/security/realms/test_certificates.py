@@ -18,9 +18,9 @@ from agentbus.errors import ConfigurationError, ServerFailed, Unauthorized
 from agentbus.security._credentials import read_secret, trusting, write_secret
 from agentbus.security.realm._certificates import SERVER_DAYS, end_of, hosts_of, server_certificate
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import Layout
-from agentbus.security.realm._server_updates import push, reload
+from agentbus.security.realm._server_push_and_drift import push, reload
 from tests.cli.commands import agentbus, end, line, running
 from tests.nats_server import free_port
 from tests.transports.nats_world import until

@@ -14,12 +14,12 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
 from agentbus.errors import AgentBusError, AgentStopped, ConfigurationError, Refused, StorageFailed, Unauthorized
-from agentbus.security.realm import _cluster_migration as growing
-from agentbus.security.realm._cluster_migration import grow
+from agentbus.security.realm import _stream_migration_to_cluster as growing
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import Layout, beside, permissions, without
-from agentbus.security.realm._server_updates import delete_data, push
+from agentbus.security.realm._server_push_and_drift import delete_data, push
+from agentbus.security.realm._stream_migration_to_cluster import grow
 from agentbus.storage import Bucket
 from agentbus.transports.nats._transport import NatsTransport
 from tests.cli.commands import agentbus

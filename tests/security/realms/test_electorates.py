@@ -27,8 +27,8 @@ from agentbus.security.enroller._codec import encode_application
 from agentbus.security.enroller._one_time_tokens import make_token, read_token
 from agentbus.security.enroller._voter_set_publisher import VoterSetPublisher
 from agentbus.security.realm._admission_config import AdmissionConfig
-from agentbus.security.realm._folder import ENROLLER, signing_key
 from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._operator_folder import ENROLLER, signing_key
 from agentbus.security.realm._registry_file import BOOKS, open_books, read_books
 from tests.transports.nats_world import until
 

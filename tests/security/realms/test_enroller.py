@@ -11,8 +11,8 @@ import pytest
 
 from agentbus.errors import AgentBusError, Busy, ConfigurationError, Refused, Unauthorized
 from agentbus.security import KeyPair, Kind, RealmFile, verified_enrolment
-from agentbus.security._codec import decode_enrolment
-from agentbus.security._keys import KEY_BYTES, SIGNATURE_BYTES
+from agentbus.security._enrolment_codec import decode_enrolment
+from agentbus.security._nkeys import KEY_BYTES, SIGNATURE_BYTES
 from agentbus.security.admission import (
     Admission,
     AllOf,
@@ -27,7 +27,7 @@ from agentbus.security.admission import (
 )
 from agentbus.security.electorate import Member, Register
 from agentbus.security.electorate._codec import MAX_BYTES, MAX_SEATS
-from agentbus.security.enroller import _decisions as deciding
+from agentbus.security.enroller import _enrolment_decisions as deciding
 from agentbus.security.enroller._codec import (
     EnrolmentRequest,
     application_of,
@@ -36,7 +36,13 @@ from agentbus.security.enroller._codec import (
     encode_request,
     encode_wish,
 )
-from agentbus.security.enroller._decisions import TOKEN, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy
+from agentbus.security.enroller._enrolment_decisions import (
+    TOKEN,
+    EnrolmentDecider,
+    EnrolmentTerms,
+    RealmSnapshot,
+    RenewalPolicy,
+)
 from agentbus.security.enroller._model import NEWCOMER, RENEWAL, Proofs, Token, Wish
 from agentbus.security.realm import _registry_file as books_module
 from agentbus.security.realm._identity_issuer import (

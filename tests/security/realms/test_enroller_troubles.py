@@ -19,9 +19,9 @@ from agentbus.security.electorate._codec import MAX_SEATS
 from agentbus.security.enroller import _voter_set_publisher as publishing
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._admission_config import AdmissionConfig
-from agentbus.security.realm._folder import ENROLLER
+from agentbus.security.realm._operator_folder import ENROLLER
 from agentbus.security.realm._registry_file import open_books
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._server_push_and_drift import push
 from tests.transports.nats_world import until
 
 from .test_electorates import by_key, come, voters, vouched

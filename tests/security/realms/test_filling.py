@@ -6,12 +6,12 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Backoff, Node, on
-from agentbus.agents._context import Context
+from agentbus.agents._handler_context import Context
 from agentbus.errors import StorageFailed
 from agentbus.messaging import _durable_streams as streams
 from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name
+from agentbus.security import _replay_claim_pages as pages
 from agentbus.security import _replay_claim_store as positions
-from agentbus.security import _replay_pages as pages
 from tests.waiting import until
 
 from .world import World

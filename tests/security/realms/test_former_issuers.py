@@ -11,10 +11,10 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Node
 from agentbus.security import Credentials, KeyPair, Kind, verified_enrolment
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import ENROLLER, FORMER_S, RealmFolder
 from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._operator_folder import ENROLLER, FORMER_S, RealmFolder
 from agentbus.security.realm._permissions import Layout
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._server_push_and_drift import push
 from tests.transports.nats_world import until
 
 from .world import Worker, World

@@ -14,12 +14,12 @@ import pytest
 from agentbus.errors import Unauthorized
 from agentbus.security import Credentials, KeyPair, RealmFile
 from agentbus.security._enrolment_renewal import renewed
-from agentbus.security._keys import Kind
+from agentbus.security._nkeys import Kind
 from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest, encode_grant
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import RealmFolder
 from agentbus.security.realm._identity_issuer import IssuedCredentials, Wanted, issue
 from agentbus.security.realm._jwt import AccountLimits, account_claims, decode, encode
+from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import Layout
 
 Grants = Callable[[bytes], EnrolmentGrant]

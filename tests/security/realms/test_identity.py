@@ -11,12 +11,12 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node, every
-from agentbus.agents._context import Context
+from agentbus.agents._handler_context import Context
 from agentbus.errors import ConfigurationError, NotConnected, Unauthorized
 from agentbus.membership import Membership, local
 from agentbus.security import Credentials, Identity, KeyPair, RealmFile
 from agentbus.security._enrolment_renewal import RenewalConfig
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._server_push_and_drift import push
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from agentbus.transports.nats._transport import NatsTransport

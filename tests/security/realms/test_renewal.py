@@ -14,14 +14,14 @@ import structlog
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Node, on, rpc
-from agentbus.agents._context import Context
+from agentbus.agents._handler_context import Context
 from agentbus.errors import ConfigurationError, NoResponders, Refused, Unauthorized
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security import _enrolment_renewal as renewing
 from agentbus.security._enrolment_renewal import Renewal, RenewalConfig, join, renewed
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._identity_issuer import Wanted
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._server_push_and_drift import push
 from tests.transports.nats_world import until
 from tests.virtual_loop import run_virtually
 

@@ -15,8 +15,8 @@ from agentbus.errors import ConfigurationError, NotConnected, Refused, Unauthori
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security._enrolment_renewal import RenewalConfig, renewed
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm._folder import RealmFolder
-from agentbus.security.realm._server_updates import push, take_over, untold
+from agentbus.security.realm._operator_folder import RealmFolder
+from agentbus.security.realm._server_push_and_drift import push, take_over, untold
 from tests.transports.nats_world import until
 
 from .world import World, Worlds, raises

@@ -20,8 +20,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Node
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security import Credentials, Identity, KeyPair
-from agentbus.security.realm._folder import RealmFolder
-from agentbus.security.realm._server_updates import push
+from agentbus.security.realm._operator_folder import RealmFolder
+from agentbus.security.realm._server_push_and_drift import push
 from tests.cli.commands import agentbus, environment, line, python
 from tests.transports.nats_world import until
 

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Node, on, rpc
-from agentbus.agents._context import Context
+from agentbus.agents._handler_context import Context
 from agentbus.errors import Refused, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.transports._interface import Headers

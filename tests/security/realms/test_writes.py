@@ -11,7 +11,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Node, on
-from agentbus.agents._context import Context
+from agentbus.agents._handler_context import Context
 from agentbus.errors import AgentStopped, ConfigurationError, Unauthorized
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.security.enroller._stream_specs import stream_specs

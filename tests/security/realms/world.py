@@ -20,8 +20,8 @@ from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._creation import create
-from agentbus.security.realm._folder import ENROLLER, RealmFolder
 from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
 from tests.nats_server import START_S, binary, free_cluster_port, free_port
 

@@ -50,7 +50,7 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--reason, --key and --enrolment go with yes and no: agentbus approve yes ID")
     if arguments.what != "ls" and not arguments.id:
         raise UsageError(f"{arguments.what} needs the ID of a call. agentbus approve ls shows the IDs")
-    from ._approvals import answer, show
+    from ._list_and_answer import answer, show
 
     asyncio.run(show(arguments) if arguments.what == "ls" else answer(arguments))
     return 0

@@ -18,8 +18,8 @@ from argparse import ArgumentParser, ArgumentTypeError, Namespace
 
 from ..._common_options import add_types, count
 from ..._error_output import UsageError
-from ._chain_search import show_chain
-from ._verification import prove, show, tail, verify_folder
+from ._causal_chain_search import show_chain
+from ._verified_log_reading import prove, show, tail, verify_folder
 
 SHOWN = 20
 MOST = 1000

@@ -10,10 +10,10 @@ from typing import Any, cast
 from agentbus.errors import SchemaMismatch
 from agentbus.ledger import Kind, Record
 from agentbus.ledger._recording_rules import DECISION
-from agentbus.observability._terminal import json_text, printable
+from agentbus.observability._terminal_escaping import json_text, printable
 
 from ..._types._message_decoding import as_text, fields_of
-from ..._types._registry import KnownTypes
+from ..._types._message_type_registry import KnownTypes
 
 COLUMNS = ("INDEX", "TIME", "KIND", "FROM", "TO", "TYPE", "ID", "CAUSE", "CONTENT")
 NUMBERS = ("INDEX",)

@@ -14,15 +14,15 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from agentbus.content._access import wider_access
+from agentbus.content._access_checks import wider_access
 from agentbus.content._add import Addition, add, address, name_of
-from agentbus.content._attestation import attester_of, folders_of, origin_of
-from agentbus.content._backend import check_readers
 from agentbus.content._cid import Cid, parse_path
-from agentbus.content._group_encryption import Hosted
-from agentbus.content._links import Selection
-from agentbus.content._service import Content
-from agentbus.content._settings import content_folder
+from agentbus.content._group_key_handling import Hosted
+from agentbus.content._node_backend import check_readers
+from agentbus.content._provenance_signing import attester_of, folders_of, origin_of
+from agentbus.content._public_api import Content
+from agentbus.content._store_location_and_limit import content_folder
+from agentbus.content._symlinks import Selection
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound
 

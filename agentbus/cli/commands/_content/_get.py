@@ -10,17 +10,17 @@ from functools import partial
 from pathlib import Path
 
 from agentbus.content._cid import RAW, Cid, parse_path
-from agentbus.content._dag import read_node
+from agentbus.content._dag_pb import read_node
 from agentbus.content._encrypted_files import SealedWalk
 from agentbus.content._file_dag import FileWalk
 from agentbus.content._folder_dag import read_folder
 from agentbus.content._folder_listing import KINDS, Entry
-from agentbus.content._group_encryption import GroupKeyring
-from agentbus.content._save import FOLDERS, TargetDiffers, check_target, kind_of, save
-from agentbus.content._service import Content
-from agentbus.content._settings import content_folder
+from agentbus.content._group_key_handling import GroupKeyring
+from agentbus.content._public_api import Content
+from agentbus.content._save_to_disk import FOLDERS, TargetDiffers, check_target, kind_of, save
+from agentbus.content._store_location_and_limit import content_folder
 from agentbus.errors import ContentFailed
-from agentbus.observability._terminal import listed_name, shell_word
+from agentbus.observability._terminal_escaping import listed_name, shell_word
 
 from ..._error_output import UsageError
 from ..._output import line, plain_table, record

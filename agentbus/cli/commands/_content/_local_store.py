@@ -15,13 +15,13 @@ from agentbus.agents._agent import Agent
 from agentbus.content._add import blocks
 from agentbus.content._cid import Cid, parse_path
 from agentbus.content._folder_dag import read_folder
-from agentbus.content._save import stoppable
-from agentbus.content._service import Content
-from agentbus.content._settings import content_folder, content_limit
+from agentbus.content._public_api import Content
+from agentbus.content._save_to_disk import stoppable
+from agentbus.content._store_location_and_limit import content_folder, content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
 from agentbus.observability import _log_setup as logs
-from agentbus.observability._terminal import shell_word
+from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
 
 from ..._common_options import REALM

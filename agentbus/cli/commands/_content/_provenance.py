@@ -7,8 +7,8 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from agentbus.content._attestation import attester_of
 from agentbus.content._cid import Cid, parse_path
+from agentbus.content._provenance_signing import attester_of
 from agentbus.content.provenance._dsse_envelope import decode_envelope, encode_envelope, signable
 from agentbus.content.provenance._lineage import Containment, Lineage, made_from, sources
 from agentbus.content.provenance._lineage_output import COLUMNS, records, rows
@@ -18,7 +18,7 @@ from agentbus.errors import ConfigurationError, ContentInvalid, ContentNotFound
 
 from ..._error_output import UsageError
 from ..._output import line, note, plain_table, record
-from .._why._lookup import GUIDES, can_write
+from .._why._id_lookup import GUIDES, can_write
 from ._local_store import Missing, opened, resolved
 
 ED25519_PREFIX = bytes.fromhex("302a300506032b6570032100")
@@ -94,7 +94,7 @@ def _keys(envelope: bytes) -> Iterator[bytes]:
     """Yield the keys of the envelope's valid signatures."""
     payload, signatures = decode_envelope(envelope)
     for signature in signatures:
-        from agentbus.security._keys import key_of, verified  # an extra, which unsigned statements do not need
+        from agentbus.security._nkeys import key_of, verified  # an extra, which unsigned statements do not need
 
         with suppress(ConfigurationError):
             if verified(key := key_of(signature.key_id), signable(payload), signature.value):

@@ -10,7 +10,7 @@ from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
-from agentbus.runtime._run import until_stopped
+from agentbus.runtime._run_entry_point import until_stopped
 
 from ..._common_options import tell
 from ..._output import note

@@ -5,11 +5,11 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from agentbus.content._service import Content
-from agentbus.content._settings import content_folder
+from agentbus.content._public_api import Content
+from agentbus.content._store_location_and_limit import content_folder
 from agentbus.content.store import Tree
 from agentbus.errors import AgentBusError
-from agentbus.observability._terminal import listed_name
+from agentbus.observability._terminal_escaping import listed_name
 
 from ..._output import line, note, record
 from ._local_store import opened, warn, with_node

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.runtime._run import on_best_loop
+from agentbus.runtime._run_entry_point import on_best_loop
 
 from ..._common_options import add_link, add_types, count, seconds
 from ..._error_output import UsageError

@@ -17,19 +17,19 @@ from rich.console import Console
 from agentbus.load import _report as report
 from agentbus.load._generator import Generator
 from agentbus.load._max_rate_runner import MaxRateResult, MaxRateRunner
+from agentbus.load._pass_fail_thresholds import Condition, read_condition, read_limit
 from agentbus.load._result import LoadResult
-from agentbus.load._send_rates import SendRate, read_rate
-from agentbus.load._test_run import LoadPlan, trial
-from agentbus.load._thresholds import Condition, read_condition, read_limit
-from agentbus.observability._terminal import printable
-from agentbus.runtime._signals import on_signal
+from agentbus.load._send_rate_profiles import SendRate, read_rate
+from agentbus.load._single_run import LoadPlan, trial
+from agentbus.observability._terminal_escaping import printable
+from agentbus.runtime._shutdown_signals import on_signal
 
 from ... import _output as output
+from ..._cancellable_request import asker
 from ..._error_output import UsageError
-from ..._framed_request import asker
-from ..._types._registry import load_types
-from ._messages import read_texts, told_as_text
-from ._targets import Make, TargetResolver
+from ..._types._message_type_registry import load_types
+from ._message_templates import read_texts, told_as_text
+from ._target_selection import Make, TargetResolver
 
 NAME = "agentbus-load"
 INTERRUPTED = 130

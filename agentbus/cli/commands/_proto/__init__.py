@@ -13,13 +13,13 @@ import asyncio
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
-from agentbus.observability._terminal import listed_name
+from agentbus.observability._terminal_escaping import listed_name
 
 from ..._common_options import add_link
 from ..._error_output import UsageError
 from ..._output import line, record
 from ..._types._protoc import compile_python
-from ..._types._type_descriptions import files_of_agent
+from ..._types._remote_type_resolver import files_of_agent
 from ._export import exported, write_protos
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from agentbus.declared._class_parser import FOLDER
-from agentbus.declared._codec import files_of
-from agentbus.declared._message import declared
+from agentbus.declared._message_base_class import declared
+from agentbus.declared._type_description_replies import files_of
 from agentbus.errors import AgentNotFound, ConfigurationError
 
-from ..._user_imports import import_here
+from ..._user_module_imports import import_here
 from ._proto_text import proto_text
 
 _MADE = "// Written by agentbus proto. Change the messages where they are declared.\n"

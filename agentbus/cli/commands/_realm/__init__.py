@@ -19,7 +19,7 @@ from ..._error_output import UsageError
 from ..._output import note
 from . import _change
 from ._init_options import add_founding, demands_of, files_of, layout_of
-from ._realm_sync import pushed, take_over
+from ._server_sync import pushed, take_over
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -105,7 +105,7 @@ def _show(arguments: Namespace) -> int:
 
     from agentbus.security.realm._admission_config import read_demands
     from agentbus.security.realm._certificates import end_of
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._registry_file import read_books
 
     realm = RealmFolder(arguments.folder)
@@ -136,8 +136,8 @@ def _show(arguments: Namespace) -> int:
 
 def _push(arguments: Namespace) -> int:
 
-    from agentbus.security.realm._folder import RealmFolder
-    from agentbus.security.realm._server_updates import add_history
+    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._server_push_and_drift import add_history
 
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
@@ -166,8 +166,8 @@ def _renew_words(parser: ArgumentParser) -> None:
 
 def _renew(arguments: Namespace) -> int:
 
-    from agentbus.security.realm._folder import RealmFolder
-    from agentbus.security.realm._server_updates import reload
+    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._server_push_and_drift import reload
 
     logs.configure("error")
     realm = RealmFolder(arguments.folder)
@@ -193,7 +193,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
 
 def _rotate(arguments: Namespace) -> int:
 
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
     realm = RealmFolder(arguments.folder)
     if arguments.role not in realm.public.roles:
@@ -237,7 +237,7 @@ def _token_words(parser: ArgumentParser) -> None:
 def _token(arguments: Namespace) -> int:
 
     from agentbus.security.enroller._one_time_tokens import make_token
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
     realm = RealmFolder(arguments.folder)
     token = make_token(

@@ -14,10 +14,10 @@ from ..._common_options import count, tell
 from ..._error_output import UsageError
 from ..._output import note
 from ._init_options import add_contents, buckets_of
-from ._realm_sync import pushed, take_over
+from ._server_sync import pushed, take_over
 
 if TYPE_CHECKING:
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 
@@ -67,7 +67,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
 
     contents = ("bucket", "job", "escrow", "remove_bucket", "remove_job", "remove_escrow", "room")
     given = [name for name in contents if getattr(arguments, name)]
@@ -99,7 +99,7 @@ def _removed_and_added(arguments: Namespace) -> str:
 def _change(arguments: Namespace, realm: RealmFolder) -> None:
 
     from agentbus.security.realm._permissions import beside, without
-    from agentbus.security.realm._server_updates import delete_data
+    from agentbus.security.realm._server_push_and_drift import delete_data
 
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
@@ -130,7 +130,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
 
 def _grow(arguments: Namespace, realm: RealmFolder) -> None:
 
-    from agentbus.security.realm._cluster_migration import grow
+    from agentbus.security.realm._stream_migration_to_cluster import grow
 
     logs.configure("error")
     streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))

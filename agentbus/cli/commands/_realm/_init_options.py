@@ -14,7 +14,7 @@ from ..._error_output import UsageError
 
 if TYPE_CHECKING:
     from agentbus.security.realm._admission_config import AdmissionConfig
-    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._permissions import Layout
 
 WORDS = ("bucket", "job", "escrow", "admit", "quota", "probation")

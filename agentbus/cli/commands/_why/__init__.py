@@ -16,8 +16,8 @@ import asyncio
 from argparse import ArgumentParser, Namespace
 
 from ..._common_options import add_link, count, seconds
+from ._id_lookup import explain
 from ._job_decisions import show_newest
-from ._lookup import explain
 
 TIMEOUT_S = 2.0
 LIMIT = 1000

@@ -11,8 +11,8 @@ from typing import Any, cast
 from agentbus._subjects import Subjects
 from agentbus.errors import NoResponders
 
+from ..._broker_connection import linked
 from ..._common_options import again
-from ..._connection import linked
 from ..._output import LiveTable
 
 COLUMNS = ("TIME", "AGENT", "NODE", "DECISION", "DETAILS")

@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING
 from ....errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from ._protocol import EncryptedRound, EncryptingLearner
+    from ._aggregation_round import EncryptedRound, EncryptingLearner
 
 MOST = 1000
 """The most ciphertexts that can be added. Each adds noise, and too much noise would corrupt the sum."""
@@ -55,7 +55,7 @@ class Homomorphic:
         """
         if len(names) > MOST:
             raise ConfigurationError(f"homomorphic() with {len(names)} learners: sample at most {MOST} for a round")
-        from ._protocol import EncryptedRound
+        from ._aggregation_round import EncryptedRound
 
         return EncryptedRound(names, size)
 
@@ -73,7 +73,7 @@ def homomorphic() -> Homomorphic:
 def client(_name: str) -> EncryptingLearner:
     """Create a learner's side of a new round. Raises `ConfigurationError` if an extra is not installed."""
     _check_installed()
-    from ._protocol import EncryptingLearner
+    from ._aggregation_round import EncryptingLearner
 
     return EncryptingLearner()
 

@@ -28,8 +28,8 @@ from ...._validation import count
 from ....errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from ._coordinator import MaskedRound
-    from ._learner import MaskedLearner
+    from ._coordinator_side import MaskedRound
+    from ._learner_side import MaskedLearner
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Masks:
             )
         if len(names) < self.threshold:
             raise ValueError(f"{len(names)} learners are there, and threshold={self.threshold}")
-        from ._coordinator import MaskedRound
+        from ._coordinator_side import MaskedRound
 
         return MaskedRound(names, size, self.threshold)
 
@@ -81,7 +81,7 @@ def masks(threshold: int) -> Masks:
 def client(_name: str) -> MaskedLearner:
     """Create a learner's side of a new round. Raises `ConfigurationError` without the extra ``security``."""
     _check_installed()
-    from ._learner import MaskedLearner
+    from ._learner_side import MaskedLearner
 
     return MaskedLearner()
 

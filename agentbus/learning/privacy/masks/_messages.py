@@ -27,7 +27,7 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
 from numpy.typing import NDArray
 
-from ..._weights import Vector
+from ..._weight_serialization import Vector
 from ._secret_sharing import SIZE
 
 ROUND = 15

@@ -1,0 +1,215 @@
+"""The interfaces through which contexts and workers use their agent (`AgentView`) and its node (`NodeView`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+from ..messaging._inbound_message import Inbound
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Callable
+
+    from structlog.typing import FilteringBoundLogger
+
+    from .._subjects import Subjects
+    from ..approvals import ApprovalDesk
+    from ..content._lazy_backend import LazyContentService
+    from ..content._public_api import Content
+    from ..errors import AgentStopped
+    from ..messaging._durable_stream_monitor import StreamMonitor
+    from ..messaging._durable_streams import DurableStreams
+    from ..messaging._sending_port import Port
+    from ..observability._counters import ActivityTracker, NodeStatistics
+    from ..peers import Electorate, PeerView
+    from ..runtime._behavior_worker import BehaviorWorker
+    from ..runtime._failure_reports import FailureReporter
+    from ..runtime._shared_subscriptions import SharedSubscriptions
+    from ._agent import Agent
+    from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+    from ._bidding_policies import PolicyState
+    from ._middleware import Middleware
+
+Handled = tuple[Inbound, int]
+"""A message that is being handled: its frame, and its index in the frame."""
+
+
+class AgentView(Protocol):
+    """A running agent, as its contexts, workers, bidders and subscriptions use it.
+
+    `runtime._agent_view` and `runtime._agent_runner` implement this protocol.
+
+    Attributes:
+        name: the agent's name.
+        agent: its current instance.
+        port: sends the agent's messages.
+        workers: the worker of each behavior, by method name.
+    """
+
+    name: str
+    agent: Agent
+    port: Port
+    workers: dict[str, BehaviorWorker]
+
+    @property
+    def node(self) -> str:
+        """The node's name."""
+        ...
+
+    @property
+    def epoch(self) -> int:
+        """See `Context.epoch`."""
+        ...
+
+    @property
+    def rng(self) -> random.Random:
+        """The agent's random number generator."""
+        ...
+
+    @property
+    def log(self) -> FilteringBoundLogger:
+        """The agent's logger."""
+        ...
+
+    @property
+    def reporting(self) -> FailureReporter:
+        """The node's rate-limited log of failures and losses."""
+        ...
+
+    @property
+    def peers(self) -> PeerView:
+        """The agents that are known to be alive."""
+        ...
+
+    @property
+    def electorate(self) -> Electorate | None:
+        """The identities that may vote."""
+        ...
+
+    @property
+    def approvals(self) -> ApprovalDesk | None:
+        """The agent that asks people for approvals on this node."""
+        ...
+
+    @property
+    def content(self) -> Content:
+        """The content store, used in the agent's name."""
+        ...
+
+    def node_statistics(self) -> NodeStatistics:
+        """Returns the node's counters."""
+        ...
+
+    def node_activity(self) -> ActivityTracker:
+        """Returns a new tracker of the node's active agents."""
+        ...
+
+    # -- state ---------------------------------------------------------------------------------------------------------
+
+    @property
+    def running(self) -> bool:
+        """Whether handlers may run now."""
+        ...
+
+    @property
+    def restarting(self) -> bool:
+        """Whether handlers will run again soon, in a new instance."""
+        ...
+
+    @property
+    def ended(self) -> bool:
+        """Whether handlers will never run again."""
+        ...
+
+    def failed(self, behavior: str, error: Exception) -> None:
+        """Reports that a handler raised an exception. Afterwards, `running` reflects the decision of supervision."""
+        ...
+
+    @property
+    def working(self) -> int: ...
+    async def work(
+        self,
+        function: Callable[..., Any],
+        args: tuple[Any, ...],
+        process: bool,
+        takes_s: float,
+        deadline_s: float | None,
+        owner: Handled | None = None,
+    ) -> Any:
+        """Runs a function for `Context.work`.
+
+        `deadline_s` limits the wait for a free slot, unless it is None. `owner` is the message whose handler makes the
+        call.
+        """
+        ...
+
+    def dropped(self, behavior: str, count: int, why: str) -> None:
+        """Reports that messages were dropped."""
+        ...
+
+    # -- behaviors -----------------------------------------------------------------------------------------------------
+
+    @property
+    def behaviors(self) -> Behaviors:
+        """The behaviors of the agent's class."""
+        ...
+
+    def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:
+        """The worker of a behavior."""
+        ...
+
+    def cost_of(self, spec: PolicySpec) -> Callable[[Any], float | None]:
+        """The cost method of the agent's current instance."""
+        ...
+
+    def policy_of(self, spec: PolicySpec) -> PolicyState:
+        """The state of the policy."""
+        ...
+
+
+class NodeView(Protocol):
+    """A node, as the agents that it hosts use it. `runtime._node` implements this protocol."""
+
+    name: str
+    epoch: int
+    subjects: Subjects
+    routes: SharedSubscriptions
+    streams: DurableStreams
+    stream_watch: StreamMonitor
+    middleware: tuple[Middleware, ...]
+    reporting: FailureReporter
+    content_door: LazyContentService
+
+    @property
+    def drain_s(self) -> float: ...
+    @property
+    def log(self) -> FilteringBoundLogger: ...
+    @property
+    def peers(self) -> PeerView: ...
+    @property
+    def electorate(self) -> Electorate | None: ...
+    @property
+    def approvals(self) -> ApprovalDesk | None: ...
+    def statistics(self) -> NodeStatistics:
+        """Returns the node's counters."""
+        ...
+
+    def activity(self) -> ActivityTracker:
+        """Returns a new tracker of the node's active agents."""
+        ...
+
+    def adopt(self, agent: Agent) -> None:
+        """Called with each agent instance before it starts."""
+        ...
+
+    def make_rng(self, name: str) -> random.Random:
+        """Creates the random number generator of the named agent."""
+        ...
+
+    def agent_changed(self, agent: str) -> None:
+        """Called when the named agent starts or stops running."""
+        ...
+
+    def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
+        """Called when supervision has given up on the agent."""
+        ...

@@ -1,0 +1,128 @@
+"""The description of a running agent: how the agent writes it, and how `describe` reads it. This module does no I/O."""
+
+from __future__ import annotations
+
+import inspect
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from google.protobuf import descriptor_pool, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.message import Message
+
+from ..declared._type_description_replies import DescribedAgent, TypeDescriptions
+from ..errors import SchemaMismatch
+from ..messaging._serialization import full_name
+from ._agent import Agent
+
+_TOOL_REQUESTS = ("agentbus.wire.v1.FindTools", "agentbus.wire.v1.CallTool")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BehaviorDescription:
+    """A behavior that answers requests.
+
+    Attributes:
+        name: the name of the method.
+        doc: its docstring, or an empty string.
+        request, reply: the message classes, which are built from the agent's own descriptors. You can use them with
+            `request` and `stream`, but they are not the classes that your program has imported.
+        parts: whether the reply is streamed.
+        joins: whether `request` can get a streamed reply as one message.
+        durable: whether each request starts a durable turn.
+        approval: the name of the approval that a request may need, or an empty string.
+    """
+
+    name: str
+    doc: str
+    request: type[Message]
+    reply: type[Message]
+    parts: bool
+    joins: bool
+    durable: bool
+    approval: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AgentDescription:
+    """What a running agent reports about itself. See `Node.describe`.
+
+    Attributes:
+        name: the agent's name.
+        doc: its `Agent.description`.
+        version: its `Agent.version`.
+        behaviors: its own behaviors that answer requests.
+        inner: the behaviors that agentbus adds for tools and durable turns, and those whose name starts with ``_``.
+        files: the descriptors of all types that the agent handles.
+    """
+
+    name: str
+    doc: str
+    version: str
+    behaviors: tuple[BehaviorDescription, ...]
+    inner: tuple[BehaviorDescription, ...]
+    files: FileDescriptorSet = field(repr=False, hash=False)
+
+    def behavior_for(self, request: type[Message]) -> BehaviorDescription | None:
+        """Returns the behavior that answers this type, which may be an inner one, or None."""
+        wanted = full_name(request)
+        return next((each for each in (*self.behaviors, *self.inner) if full_name(each.request) == wanted), None)
+
+
+def write_description(agent: Agent) -> DescribedAgent:
+    """Describes an agent for the reply to `DescribeTypes`."""
+    described = DescribedAgent(doc=agent.description, version=agent.version)
+    for spec in type(agent).behaviors.rpc:
+        described.behaviors.add(
+            name=spec.name,
+            doc=inspect.cleandoc(inspect.getattr_static(type(agent), spec.name).__doc__ or ""),
+            request=full_name(spec.type),
+            reply=full_name(spec.reply),
+            parts=spec.parts,
+            joins=spec.join is not None,
+            durable=spec.durable,
+            approval=spec.approval,
+            inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
+        )
+    return described
+
+
+def read_description(name: str, reply: TypeDescriptions) -> AgentDescription:
+    """Reads the reply of the named agent. Raises `SchemaMismatch`."""
+    if not reply.HasField("agent"):
+        raise SchemaMismatch(f"agent {name!r} does not describe its behaviors. Upgrade agentbus on its node.")
+    try:
+        pool = _pool_of(reply.files.SerializeToString())
+        found = [(each.inner, _read_behavior(each, pool)) for each in reply.agent.behaviors]
+    except (KeyError, TypeError) as error:
+        raise SchemaMismatch(f"agent {name!r} sent invalid descriptors of its types: {error}") from None
+    return AgentDescription(
+        name=name,
+        doc=reply.agent.doc,
+        version=reply.agent.version,
+        behaviors=tuple(behavior for inner, behavior in found if not inner),
+        inner=tuple(behavior for inner, behavior in found if inner),
+        files=reply.files,
+    )
+
+
+def _read_behavior(behavior: DescribedAgent.Behavior, pool: descriptor_pool.DescriptorPool) -> BehaviorDescription:
+    return BehaviorDescription(
+        name=behavior.name,
+        doc=behavior.doc,
+        request=message_factory.GetMessageClass(pool.FindMessageTypeByName(behavior.request)),
+        reply=message_factory.GetMessageClass(pool.FindMessageTypeByName(behavior.reply)),
+        parts=behavior.parts,
+        joins=behavior.joins,
+        durable=behavior.durable,
+        approval=behavior.approval,
+    )
+
+
+@lru_cache(maxsize=256)
+def _pool_of(files: bytes) -> descriptor_pool.DescriptorPool:
+    """Loads descriptors into a pool of their own, because two agents may define one type differently."""
+    pool = descriptor_pool.DescriptorPool()
+    for file in FileDescriptorSet.FromString(files).file:
+        pool.AddSerializedFile(file.SerializeToString())
+    return pool

@@ -1,0 +1,293 @@
+"""`request` and `gather`, and `Speaker`, which combines all the sending methods of `Context` and `Node`.
+
+The other methods are in `_publishing`, `_streaming_requests` and `_delegation`. Their common base is in
+`_send_methods_base`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Sequence
+from functools import partial
+from threading import get_ident
+from typing import Any, TypeVar, overload
+
+from google.protobuf.message import Message
+
+from .. import _upward as upward
+from .._subjects import check_subject
+from ..declared._type_description_replies import DescribeTypes, TypeDescriptions
+from ..errors import ConfigurationError
+from ..messaging._pending_calls import Replies
+from ..messaging._port_requests import PATIENT, QUEUE_S, TIMED
+from ..messaging._sending_port import Port
+from ..messaging._serialization import Cause, full_name
+from ..peers import PeerView
+from ._agent_description import AgentDescription, read_description
+from ._behavior_specs import Endpoint
+from ._cross_thread_calls import in_loop, is_elsewhere
+from ._publishing import PublishMixin
+from ._send_argument_validation import is_number, names_of, names_stream, pair_of, route_to
+from ._send_methods_base import TIMEOUT_S, Sender, check_time_left, explain_deadline
+from ._streamed_replies import Answer
+from ._streaming_requests import StreamMixin
+
+Q = TypeVar("Q", bound=Message)
+R = TypeVar("R", bound=Message)
+
+
+class RequestMixin(Sender):
+    """The methods of `Context` and `Node` that send requests whose reply is a single message."""
+
+    __slots__ = ()
+
+    @overload
+    async def request(
+        self,
+        what: Message,
+        reply: type[R],
+        *,
+        to: str | None = None,
+        timeout_s: float | None = None,
+        plain: bool = False,
+        subject: str = "",
+        budget: str = "",
+    ) -> R: ...
+    @overload
+    async def request(
+        self,
+        what: Endpoint[Q, R],
+        reply: Q,
+        *,
+        to: str | None = None,
+        timeout_s: float | None = None,
+        budget: str = "",
+    ) -> R: ...
+    def request(
+        self,
+        what: Any,
+        reply: Any = None,
+        *,
+        to: str | None = None,
+        timeout_s: float | None = None,
+        plain: bool = False,
+        subject: str = "",
+        budget: str = "",
+    ) -> Coroutine[Any, Any, Any]:
+        """Sends a request to one agent and returns its reply.
+
+        Call it as ``request(message, ReplyType)`` or ``request(Agent.method, message)``. If the caller is cancelled,
+        the agent's handler is cancelled too.
+
+        Args:
+            what: the request, or the `@rpc` method of the agent's class.
+            reply: the type of the reply, or the request if `what` is a method.
+            to: the agent's name, or None for any agent that answers the type.
+            timeout_s: the longest wait. By default, a request may wait in the agent's queue for 5 minutes, and the
+                handler then has 5 s. The wait never exceeds the caller's own deadline.
+            plain: send plain protobuf, for services that do not use agentbus. Requires `to` or `subject`.
+            subject: any NATS subject. Requires `plain`.
+            budget: as for `publish`.
+
+        Raises:
+            NoResponders: no agent has that name, or no agent answers the type.
+            DeadlineExceeded: no reply arrived in time. The work may have been done.
+            Busy, Refused, HandlerFailed, SchemaMismatch: the agent replied with this error.
+            NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
+        """
+        port = self._port()
+        bus = port.bus
+        if get_ident() != bus.thread or not bus.loop.is_running():  # as in `publish`
+            words: dict[str, Any] = {"to": to, "timeout_s": timeout_s, "plain": plain, "subject": subject}
+            return in_loop(port, partial(self.request, what, reply, **words, budget=budget))
+        hops, cause = self._paid(budget) if budget else self._cause()
+        if plain or subject:
+            if not plain or bool(subject) == (to is not None):
+                raise ConfigurationError("request: plain=True and subject= go together, or plain=True and to=")
+            message, kind = pair_of(what, reply)
+            where = check_subject(subject) if to is None else port.bus.subjects.agent(to, full_name(message))
+            ask = partial(port.request_plain, where, message, kind, self._timeout_s(timeout_s))
+            return self._in_own_time(full_name(message), ask)
+        remaining_s = self._remaining_s()
+        if timeout_s is None and remaining_s is None:  # inlines the common case of `_patience`
+            timeout, queue_s, asking = TIMEOUT_S, QUEUE_S, PATIENT
+        else:
+            timeout, queue_s = self._patience(timeout_s)
+            asking = PATIENT if queue_s else TIMED
+        try:
+            message, route = what, port.routes[what.__class__, reply, to, hops, asking]
+        except (KeyError, TypeError):  # the pair of an endpoint and a message is not hashable
+            message, kind = pair_of(what, reply)
+            route = route_to(port, message, kind, to, hops, asking)
+        if remaining_s is None:
+            return port.request(route, message, timeout, cause, queue_s=queue_s)
+        return self._in_own_time(route.what, partial(port.request, route, message, timeout, cause, queue_s=queue_s))
+
+    @overload
+    async def gather(
+        self,
+        what: Message,
+        reply: type[R],
+        *,
+        to: str | Sequence[str] | None = None,
+        timeout_s: float | None = None,
+        at_least: int = 0,
+        at_most: int | None = None,
+        budget: str = "",
+    ) -> Replies[R]: ...
+    @overload
+    async def gather(
+        self,
+        what: Endpoint[Q, R],
+        reply: Q,
+        *,
+        to: str | Sequence[str] | None = None,
+        timeout_s: float | None = None,
+        at_least: int = 0,
+        at_most: int | None = None,
+        budget: str = "",
+    ) -> Replies[R]: ...
+    async def gather(
+        self,
+        what: Any,
+        reply: Any = None,
+        *,
+        to: str | Sequence[str] | None = None,
+        timeout_s: float | None = None,
+        at_least: int = 0,
+        at_most: int | None = None,
+        budget: str = "",
+    ) -> Replies[Any]:
+        """Sends a request to the named agents, or to all agents that answer its type, and collects the replies.
+
+        The call ends when `at_most` agents have replied, or half a second after replies and errors together reach that
+        number. It also ends when every named agent has replied or failed, and after `timeout_s`. If the caller is
+        cancelled, the agents' handlers are cancelled too.
+
+        Args:
+            what: as for `request`.
+            reply: as for `request`.
+            to: the names of the agents, or None for all agents that answer the type.
+            timeout_s: how long replies are collected. The default is 5 s, plus another 5 s for agents whose handler has
+                started by then.
+            at_least: the smallest number of replies that is not an error.
+            at_most: the number of answers after which the call returns. Other agents finish their work.
+            budget: as for `publish`.
+
+        Returns:
+            The answers in the order of their arrival. Agents that answered with an error are in ``.failures``.
+
+        Raises:
+            TooFewReplies: fewer than `at_least` agents replied. The error contains the replies that arrived.
+            SchemaMismatch: all agents stream their replies. Use `stream_all`.
+            DeadlineExceeded: the caller's own deadline has passed.
+            NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
+        """
+        message, kind = pair_of(what, reply, "gather")
+        for name, count in (("at_least", at_least), ("at_most", at_most)):
+            if count is not None and not is_number(count):
+                raise ConfigurationError(f"{name}={count!r}: use a number of answers")
+        names = names_of(to)
+        port = self._port()
+        if is_elsewhere(port):
+            words: dict[str, Any] = {"timeout_s": timeout_s, "at_least": at_least, "at_most": at_most, "budget": budget}
+            return await in_loop(port, partial(self.gather, message, kind, to=names, **words))
+        hops, cause = self._paid(budget)
+        check_time_left(full_name(message), self._remaining_s())
+        timeout, queue_s = self._patience(timeout_s)
+        asking = PATIENT if queue_s else TIMED
+        if names is not None:
+            routes = [route_to(port, message, kind, name, hops, asking) for name in names]
+        else:
+            subject = port.bus.subjects.all(full_name(message))
+            routes = port.route(subject, message, kind, hops, alone=True, asking=asking)
+        found = await port.gather(routes, message, timeout, cause, at_least=at_least, at_most=at_most, queue_s=queue_s)
+        for error in found.failures.values():
+            explain_deadline(error, self._remaining_s())
+        if not found and found.failures and all(map(names_stream, found.failures.values())):
+            raise next(iter(found.failures.values()))
+        return found
+
+
+class Speaker(PublishMixin, RequestMixin, StreamMixin):
+    """The sending methods that `Context` and `Node` share. They may also be called from other threads and event
+    loops.
+    """
+
+    __slots__ = ()
+
+    async def describe(self, name: str, *, timeout_s: float | None = None) -> AgentDescription:
+        """Asks a running agent for its behaviors, with their docstrings and message types.
+
+        Args:
+            name: the agent's name.
+            timeout_s: as for `request`.
+
+        Raises:
+            NoResponders: no agent has that name.
+            SchemaMismatch: the agent runs an older release of agentbus.
+            AgentBusError: the other errors of `request`.
+        """
+        reply = await self.request(DescribeTypes(agent=True), TypeDescriptions, to=name, timeout_s=timeout_s)
+        return read_description(name, reply)
+
+    def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
+        """Reads the reply of a durable turn, starting at any chunk.
+
+        Use it as ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the
+        block does not end the turn.
+
+        Args:
+            turn: the id of the answer.
+            reply: the type of the chunks.
+            after: the number of chunks to skip.
+
+        Raises:
+            TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
+        """
+        return upward.follow(self._port(), turn, reply, after)
+
+    async def cancel(self, turn: str) -> None:
+        """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
+
+        Args:
+            turn: the id of the answer.
+
+        Raises:
+            TurnNotFound: the turn has not started, or ended more than an hour ago.
+            NoResponders: no node hosts its agent now.
+        """
+        await upward.cancel(self, self._port(), turn)
+
+    async def turn_state(self, turn: str, reply: type[R]) -> upward.TurnState[R]:
+        """Returns the status of a durable turn and its chunks so far, without waiting for the turn.
+
+        Args:
+            turn: the id of the answer.
+            reply: the type of the chunks.
+
+        Raises:
+            TurnNotFound: the turn was not requested, or ended more than an hour ago.
+        """
+        return await upward.turn_state(self._port(), turn, reply)
+
+
+class TracedSender(Speaker):
+    """Sends the messages of a node with a traceparent. See `Node.with_trace`."""
+
+    __slots__ = ("_node", "_trace")
+
+    def __init__(self, node: Speaker, traceparent: str) -> None:
+        self._node = node
+        self._trace = traceparent
+
+    def _port(self) -> Port:
+        return self._node._port()
+
+    def _peers(self) -> PeerView:
+        return self._node._peers()
+
+    def _logger(self) -> upward.FilteringBoundLogger:
+        return self._node._logger()
+
+    def _cause(self) -> tuple[int, Cause | str]:
+        return 0, self._trace

@@ -1,0 +1,115 @@
+"""Send a request in an agentbus frame, so that the agent cancels its work when the command stops waiting.
+
+Only the command's ``--timeout`` limits the wait, because an agent may compute for a while without sending a heartbeat.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import Namespace
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
+
+from google.protobuf.message import Message
+
+from agentbus._inspection._queries import unfinished
+from agentbus.agents._streamed_replies import Answer
+from agentbus.errors import DeadlineExceeded
+from agentbus.messaging._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+from agentbus.transports._interface import LinkState
+
+from ._broker_connection import connect_s, link_watcher
+
+NAME = "agentbus-call"
+"""The requester's name if there is no identity.
+
+All commands use the same name, so that an approval given for one command's request also counts when the next command
+repeats that request.
+"""
+LONGEST_S = 86400.0
+"""The time limit for a complete reply, in seconds.
+
+Agents of earlier releases send no heartbeats. They get more than 5 s to reply only if the request has such a limit.
+"""
+
+
+class RequesterNode(Node):
+    """The node from which a command sends requests. It reports a lost connection on standard error.
+
+    Args:
+        arguments: the command's parsed arguments.
+        name: the requester's name if there is no identity.
+    """
+
+    def __init__(self, arguments: Namespace, name: str = NAME) -> None:
+        identity = arguments.identity
+        super().__init__(
+            arguments.url, realm=arguments.realm, name=None if identity is not None else name, identity=identity
+        )
+        self._tell = link_watcher()
+
+    def _on_link(self, state: LinkState, why: str) -> None:
+        self._tell(state, why)
+
+
+class _Request(StreamingCall):
+    """A streaming call that does not fail when heartbeats are missing."""
+
+    strict = False
+
+
+@asynccontextmanager
+async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[RequesterNode]:
+    """Run a requester node for the duration of the block. Raises the errors of `Node.start`."""
+    logs.configure("error")
+    node = RequesterNode(arguments, name)
+    await node.start(timeout_s=connect_s(node.transport))
+    try:
+        yield node
+    finally:
+        await node.stop()
+
+
+async def parts_of(
+    node: RequesterNode, request: Message, reply: type[Message], agent: str, where: str, timeout_s: float
+) -> AsyncGenerator[Message]:
+    """Yield the chunks of the reply. A plain reply is one chunk. Closing the generator cancels the agent's work.
+
+    Args:
+        agent: the agent to ask, or an empty string for any agent.
+        where: the destination, for error messages.
+        timeout_s: the longest wait for the next chunk.
+
+    Raises:
+        DeadlineExceeded, NoResponders, or the error that the agent replies with.
+    """
+    port = node.port
+
+    def ask(reading: ChunkQueue) -> list[StreamingCall]:
+        route = port.route_to(request, reply, agent or None, 0, IN_TIME)
+        call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
+        port.ask(route, request, call, LONGEST_S, "")
+        return [call]
+
+    late = DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")
+    async with Answer(port, reply, lambda: None, ask) as answer:
+        while (part := await _next(answer, timeout_s, late)) is not None:
+            yield part
+            late = unfinished(timeout_s)
+
+
+async def _next(answer: Answer[Message], timeout_s: float, late: DeadlineExceeded) -> Message | None:
+    """Return the next chunk, or None after the last. Raises `late` on a timeout."""
+    part: Message | None = None
+    with suppress(StopAsyncIteration):
+        limit = asyncio.timeout(timeout_s)
+        try:
+            async with limit:
+                part = await anext(answer)
+        except TimeoutError:  # This also catches a `DeadlineExceeded` from the reply.
+            if limit.expired():
+                raise late from None
+            raise
+    return part

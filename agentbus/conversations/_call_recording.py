@@ -1,0 +1,107 @@
+"""Records the model calls and tool calls of a turn, which send no message of their own.
+
+The node records each activity as if the handled message had caused another message, so that ``agentbus why`` shows it
+in the tree. The node also records a decision, which the audit log stores in full. Nothing is sent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Generator, Sequence
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass
+
+from ..agents._handler_context import Context
+from ..bidding._job_records import JobRecords
+from ..messaging._serialization import Cause, Frame, clip
+from ..runtime._model_and_tool_metrics import call_elsewhere, model_call
+from ._chat_types import AnswerPiece, Provider, Said, ToolDefinition, Usage
+
+LONGEST = 100
+"""Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
+
+
+@contextmanager
+def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]]:
+    """Record the activity in the block when the block ends.
+
+    Args:
+        ctx: The context of the message being handled.
+        what: A description of the activity.
+        facts: Details to record. The block may add more. If it raises, the exception type is added.
+    """
+    bus, (hops, cause) = ctx._port().bus, ctx._cause()  # pyright: ignore[reportPrivateUsage]
+    number, at_us = bus.take_numbers(1), bus.clock_us()
+    try:
+        yield facts
+    except BaseException as error:
+        facts["error"] = type(error).__name__ if isinstance(error, Exception) else "cancelled"
+        raise
+    finally:
+        told = ", ".join([what, *(f"{name} {fact}" for name, fact in facts.items())])
+        subject = f"{bus.subjects.realm}.does.{clip(told, LONGEST)}"
+        causes = [(cause, 1)] if isinstance(cause, Cause) else []
+        bus.causes.sent(subject, Frame("", ctx.me, bus.epoch, hops, number, at_us, [b""], causes=causes))
+        facts["message"] = ctx.message_id
+        key = (ctx.me, bus.epoch, number)
+        bus.shared(JobRecords).decisions.note(ctx.log, key, ctx.me, what, tuple(facts), tuple(facts.values()), at_us)
+
+
+@dataclass(frozen=True, slots=True)
+class ActivityRecorder:
+    """A `Provider` that records each call of `model` as an activity of the turn."""
+
+    model: Provider
+    ctx: Context
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
+        """See `Provider`."""
+        with act(self.ctx, "asks its model") as facts:
+            async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+                async for piece in pieces:
+                    if isinstance(piece, Usage):
+                        facts["tokens"] = f"{piece.asked} + {piece.answered}"
+                    yield piece
+
+
+@dataclass(frozen=True, slots=True)
+class MeteredProvider:
+    """A `Provider` that counts the calls of `model`. If the model is `shared`, its host counts them, and they are only
+    added to this turn."""
+
+    model: Provider
+    ctx: Context
+    name: str
+    price: tuple[float, float] | None
+    shared: bool = False
+    api: str = "agentbus"
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
+        """See `Provider`."""
+        measure = call_elsewhere(self.ctx, "model", self.name, self.price) if self.shared else None
+        with measure or model_call(self.ctx, self.name, self.price) as call:
+            call.provider, answer = self.api, list[str]()
+            try:
+                async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+                    async for piece in pieces:
+                        if isinstance(piece, Usage):
+                            call.used(piece.asked, piece.answered)
+                        elif call.wants_content and isinstance(piece, str):
+                            answer.append(piece)
+                        yield piece
+            finally:
+                if call.wants_content:
+                    call.content = {
+                        "input": _messages(said[-8:]),
+                        "output": _messages([Said("assistant", "".join(answer))]),
+                    }
+
+
+def _messages(said: Sequence[Said]) -> str:
+    """Return the beginning of each message, in the JSON format of OpenTelemetry's conventions."""
+    messages = [{"role": each.role, "parts": [{"type": "text", "content": clip(each.text, 1000)}]} for each in said]
+    return json.dumps(messages, ensure_ascii=False)

@@ -1,0 +1,93 @@
+"""Lists what budgets have spent, and releases the reservations of dead processes."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from ...agents._request_and_gather import Speaker
+from ...errors import AgentBusError, Conflict
+from ...messaging._serialization import Pace
+from ._balance_registry import open_bucket
+from ._codec import decode, encode
+from ._model import PLACE, SESSION_S, TURN_S, Account, Hold
+
+LOOKS = 3
+"""A process counts as dead after this many consecutive checks find no subscriber for it."""
+LOOK_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class BudgetInfo:
+    """What one agent, team, session or turn has spent of a budget.
+
+    Attributes:
+        owner: The agent or node that declared the budget.
+        name: The name of the budget.
+        per: Whether the limit applies per turn, session, agent or team.
+        key: The storage key of the account.
+        account: The amounts, and the processes that hold reservations.
+    """
+
+    owner: str
+    name: str
+    per: str
+    key: str
+    account: Account
+
+
+async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, ...]:
+    """Return the accounts of all budgets with this name, most recently changed last. Raises `StorageFailed`."""
+    bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
+    bucket = await open_bucket(bus.transport, bus.subjects.realm)
+    found: list[BudgetInfo] = []
+    for entry in await bucket.entries(f"*.{PLACE}.{name}.>"):
+        owner, _, budget, per, *_ = entry.key.split(".")
+        found.append(BudgetInfo(owner, budget, per, entry.key, decode(entry.value, f"budget {budget!r}")))
+    return tuple(found)
+
+
+async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ...]:
+    """Release what dead processes have reserved of the budgets with this name.
+
+    The cost of the calls in the last second of such a process is not counted.
+
+    Returns:
+        Each released reservation with its account.
+
+    Raises:
+        Unauthorized: This node is not enrolled for the owner's name.
+        StorageFailed: The storage did not respond.
+    """
+    bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
+    bucket = await open_bucket(bus.transport, bus.subjects.realm)
+    freed: list[tuple[BudgetInfo, Hold]] = []
+    for info in await list_budgets(speaker, name):
+        gone = {hold.id for hold in info.account.holds if await _has_ended(speaker, hold)}
+        ttl_s = {"turn": TURN_S, "session": SESSION_S}.get(info.per)
+        while gone and (entry := await bucket.get(info.key)) is not None:
+            account = decode(entry.value, f"budget {name!r}")
+            holds = tuple(hold for hold in account.holds if hold.id not in gone)
+            with suppress(Conflict):  # another process changed the account, so retry
+                await bucket.update(info.key, encode(replace(account, holds=holds)), entry.revision, ttl_s=ttl_s)
+                freed += [(info, hold) for hold in account.holds if hold.id in gone]
+                break
+    return tuple(freed)
+
+
+async def _has_ended(speaker: Speaker, hold: Hold) -> bool:
+    """Return whether a process has no subscription. Check repeatedly, because it may be reconnecting."""
+    port = speaker._port()  # pyright: ignore[reportPrivateUsage]
+    inbox = port.bus.inbox_of(hold.node, hold.epoch)
+    for look in range(LOOKS):
+        if look:
+            await asyncio.sleep(LOOK_S)
+        nobody = asyncio.Event()
+        try:
+            port.notify(inbox, Pace(), nobody.set)
+            async with asyncio.timeout(LOOK_S):
+                await nobody.wait()
+        except (AgentBusError, TimeoutError):
+            return False
+    return True

@@ -1,0 +1,286 @@
+"""Keeps the images of a session in the content store.
+
+Each attachment is stored behind a random header. Its address is therefore the session's own: nobody can guess it from
+the image, and removing it affects neither another session nor the sender's copy. The content expires a little later
+than its session, and each use extends both.
+
+A session may be deleted from any machine, while its images are in the stores of the agent's nodes. So the deletion
+leaves a key for each image, which those nodes watch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from ..._validation import shown
+from ...agents._handler_context import Context
+from ...content._add import Addition, add, blocks
+from ...content._cid import Cid
+from ...content._node_backend import ContentBackend, leave_store, may_read, open_store
+from ...content._store_location_and_limit import content_folder
+from ...content.store import BlockStore, Tree
+from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
+from ...messaging._bus import Bus
+from ...storage._store_interface import Store
+from ...storage.turns._replaying_context import TurnContext
+from .._chat_types import Image, Said
+from .._wire_messages import Attachment
+
+MEDIA_TYPES = ("image/png", "image/jpeg", "image/gif", "image/webp")
+LARGEST = 20 << 20
+"""Maximum bytes of one attachment."""
+MOST_BYTES = 32 << 20
+"""Maximum bytes of the attachments of one question, and of all images in one request."""
+MOST = 100
+"""Maximum number of attachments of one question."""
+FETCH_S = 20.0
+"""Seconds that an earlier image has to arrive before a note replaces it."""
+REMOVED_S = 30 * 86400.0
+"""Seconds for which a node that was not running can learn of a removal."""
+MISSING = "[An image was attached here. It is not available.]"
+
+_MAGIC = b"agentbus attachment\n"
+_HEADER = len(_MAGIC) + 16
+_PLACE = "attachments"
+_IN_USE = "used"
+
+
+class Attachments:
+    """Stores and loads the images of one session during one turn.
+
+    Args:
+        ctx: The context of the turn.
+        bucket: The bucket that stores the session.
+        keep_s: Seconds after its last use at which the session expires.
+    """
+
+    def __init__(self, ctx: Context, bucket: Store, keep_s: float) -> None:
+        self._ctx = ctx
+        self._bucket = bucket
+        self._keep_s = keep_s
+        self._data: dict[str, bytes | None] = {}
+
+    async def add(self, attachments: Sequence[Attachment]) -> tuple[Image, ...]:
+        """Stores the session's copies of the attachments of a question.
+
+        Raises:
+            SchemaMismatch: an attachment is no image, or has not exactly one of `data` and `cid`.
+            PayloadTooLarge: the attachments exceed a limit.
+            Unauthorized: the sender may not read the content that an attachment names.
+            ContentFailed: that content cannot be fetched, or the store is full.
+        """
+        if not attachments:
+            return ()
+        if len(attachments) > MOST:
+            raise PayloadTooLarge(f"a question has {len(attachments)} attachments. Send at most {MOST}")
+        kinds = [_media_type(each) for each in attachments]
+        cids = await self._ctx.step("store attachments", self._copy, attachments)
+        for cid, each in zip(cids, attachments, strict=True):
+            if cid not in self._data:  # another process has made the copy, and its store may be gone with it
+                with suppress(AgentBusError, OSError):
+                    async with asyncio.timeout(FETCH_S):
+                        self._data[cid] = each.data or await _fetched(self._ctx, each.cid)
+        return tuple(map(Image, kinds, cids))
+
+    async def loaded(self, said: Sequence[Said]) -> Sequence[Said]:
+        """The messages with the data of their images. A note replaces each image that cannot be fetched, and the oldest
+        images if all would exceed `MOST_BYTES`."""
+        found, room = list(said), MOST_BYTES
+        for position in reversed([position for position, each in enumerate(said) if each.images]):
+            message = said[position]
+            data = await asyncio.gather(*(self._load(image.cid) for image in message.images)) if room >= 0 else []
+            room -= sum(len(each or b"") for each in data)
+            pairs = zip(message.images, data, strict=False)
+            images = tuple(replace(image, data=each) for image, each in pairs if each and room >= 0)
+            found[position] = replace(message, text=_noted(message, len(images)), images=images)
+        return found
+
+    async def remove(self, images: Iterable[Image]) -> None:
+        """Removes images from this node's store at once, and from the stores of the agent's other nodes soon."""
+        if cids := [image.cid for image in images]:
+            await asyncio.to_thread(lambda: _remove(_station(self._ctx).store(), cids))
+            await _announce(self._bucket, self._ctx.me, cids)
+
+    async def _copy(self, attachments: Sequence[Attachment]) -> list[str]:
+        images: list[bytes] = []
+        for each in attachments:
+            images.append(each.data or await _fetched(self._ctx, each.cid))
+            if sum(map(len, images)) > MOST_BYTES:
+                raise PayloadTooLarge(f"the attachments exceed {MOST_BYTES >> 20} MiB together. Send smaller images")
+        cids = [await self._keep(_MAGIC + os.urandom(_HEADER - len(_MAGIC)) + image) for image in images]
+        self._data.update(zip(cids, images, strict=True))
+        return cids
+
+    async def _load(self, cid: str) -> bytes | None:
+        if cid not in self._data:
+            self._data[cid] = None
+            try:
+                async with asyncio.timeout(FETCH_S), self._ctx.content.open(cid) as file:
+                    content = await file.read(_HEADER + LARGEST)
+                if content.startswith(_MAGIC):
+                    self._data[cid] = content[_HEADER:]
+                    await self._keep(content, Cid.parse(cid))
+            except (AgentBusError, OSError) as error:  # a TimeoutError is an OSError
+                self._ctx.log.warning("an attachment cannot be fetched or kept", cid=cid, error=repr(error))
+        return self._data[cid]
+
+    async def _keep(self, content: bytes, root: Cid | None = None) -> str:
+        """Makes this node's store hold the content for as long as the session lasts."""
+        ctx, station = self._ctx, _station(self._ctx)
+        now_us, keep_us = time.time_ns() // 1000, int(self._keep_s * 1e6)
+        readers = () if station.bus.guard is None else (ctx.me,)
+        expires_us = now_us + keep_us + keep_us // 10
+        terms = Tree(realm=ctx.realm, readers=readers, name="attachment", added_us=now_us, expires_us=expires_us)
+
+        def keep() -> Cid | None:
+            store = station.store()
+            trees = list(store.holds(root, ctx.realm)) if root else []
+            if any(tree.expires_us >= now_us + keep_us for tree in trees):
+                return None
+            if not all(tree.expires_us for tree in trees):  # a fetched copy would never expire
+                _remove(store, [str(root)])
+            return add(Addition(store, terms), content, lambda _done, _total: None)
+
+        added = await asyncio.to_thread(keep)
+        if added is not None:
+            await self._bucket.put(f"{ctx.me}.{_PLACE}.{_IN_USE}", b"", ttl_s=max(round(self._keep_s * 1.1), REMOVED_S))
+        station.bus.shared(_Removals).watch(ctx, self._bucket)
+        return str(added or root)
+
+
+def without_images(said: Said) -> Said:
+    """The message with a note in place of each image."""
+    return replace(said, text=_noted(said, 0), images=()) if said.images else said
+
+
+async def watch_removals(ctx: Context, bucket: Store) -> None:
+    """Starts to remove the images of deleted sessions from this node's store, if the agent has ever had any."""
+    if await bucket.get(f"{ctx.me}.{_PLACE}.{_IN_USE}") is not None:
+        _station(ctx).bus.shared(_Removals).watch(ctx, bucket)
+
+
+async def remove_everywhere(bucket: Store, agent: str, said: Sequence[Said]) -> None:
+    """Removes the images of a deleted session from this user's store at once, and from the agent's nodes soon."""
+
+    def remove() -> None:
+        if (folder := content_folder()).exists():
+            store = open_store(folder)
+            try:
+                _remove(store, cids)
+            finally:
+                leave_store(folder)
+
+    if cids := [image.cid for each in said for image in each.images]:
+        await _announce(bucket, agent, cids)
+        with suppress(AgentBusError, OSError):  # the agent's nodes remove them, too
+            await asyncio.to_thread(remove)
+
+
+class _Removals:
+    """Applies announced removals to the store of one node."""
+
+    def __init__(self, _: Bus) -> None:
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    def watch(self, ctx: Context, bucket: Store) -> None:
+        if ctx.me not in self._tasks or self._tasks[ctx.me].done():
+            work = self._run(_station(ctx), bucket, ctx.me)
+            self._tasks[ctx.me] = asyncio.create_task(work, name=f"{ctx.me}: remove attachments")
+
+    async def _run(self, station: ContentBackend, bucket: Store, agent: str) -> None:
+        with suppress(AgentBusError, OSError):  # the next use of an image starts it again
+            async with bucket.watch(f"{agent}.{_PLACE}.*") as entries:
+                async for entry in entries:
+                    if (cid := entry.key.rpartition(".")[2]) != _IN_USE and not entry.deleted:
+                        await asyncio.to_thread(_remove, await asyncio.to_thread(station.store), [cid])
+
+    async def aclose(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+
+
+def _media_type(attachment: object) -> str:
+    """The type of a valid attachment."""
+    if not isinstance(attachment, Attachment):
+        raise SchemaMismatch(f"{shown(attachment)} is no attachment. Write Attachment(media_type=..., data=...)")
+    kind = attachment.media_type.partition(";")[0].strip().lower().replace("image/jpg", "image/jpeg")
+    if kind not in MEDIA_TYPES:
+        raise SchemaMismatch(
+            f"an attachment has the media type {shown(attachment.media_type)}, but models take only"
+            f" {', '.join(MEDIA_TYPES)}. Convert it to one of these, or put its text into the question"
+        )
+    if bool(attachment.data) == bool(attachment.cid):
+        raise SchemaMismatch("an attachment needs either data= or cid=. Set exactly one of them")
+    _check_size(len(attachment.data))
+    return kind
+
+
+def _check_size(size: int) -> None:
+    if size > LARGEST:
+        raise PayloadTooLarge(f"an attachment exceeds {LARGEST >> 20} MiB. Send a smaller image")
+
+
+async def _fetched(ctx: Context, address: str) -> bytes:
+    """The content that a sender has named. The agent may read more than the sender, and must not pass that on."""
+    async with ctx.content.open(address) as file:
+        _check_size(await file.size())
+        data = await file.read(LARGEST + 1)
+    _check_size(len(data))
+    root = Cid.parse(await ctx.content.fetch(address))
+    if data.startswith(_MAGIC) or not await asyncio.to_thread(_sender_may_read_all, ctx, root):
+        raise Unauthorized(
+            f"{ctx.sender!r} may not read the attachment {root}. Add the content with both the sender and {ctx.me!r}"
+            " among its readers and without a group, or send the image as data="
+        )
+    if not data:
+        raise SchemaMismatch(f"the attachment {root} is empty. Send an image")
+    return data
+
+
+def _sender_may_read_all(ctx: Context, root: Cid) -> bool:
+    """Check each block of a file, because anybody can make a file that links to other people's blocks. Blocking I/O."""
+    store = _station(ctx).store()
+
+    def node(cid: Cid) -> bytes:
+        if (block := store.get(cid)) is None:
+            raise ContentNotFound(f"the attachment {root} was removed while it was read. Send it again")
+        return block
+
+    return all(_sender_may_read(ctx, store.holds(cid, ctx.realm)) for cid in blocks(root, node))
+
+
+def _sender_may_read(ctx: Context, trees: Sequence[Tree]) -> bool:
+    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+    if inbound is None:  # the agent itself asks
+        return True
+    trees = [tree for tree in trees if not tree.group]  # the members of a group are unknown here
+    if isinstance(ctx, TurnContext):  # its inbound message is the agent's own, and only the sender's name is kept
+        return any(not tree.readers or (bool(ctx.sender_key) and ctx.sender in tree.readers) for tree in trees)
+    return may_read(inbound, trees)
+
+
+def _noted(said: Said, kept: int) -> str:
+    return "\n".join(filter(None, [said.text, *[MISSING] * (len(said.images) - kept)]))
+
+
+def _station(ctx: Context) -> ContentBackend:
+    return ctx.content._station  # pyright: ignore[reportPrivateUsage]
+
+
+async def _announce(bucket: Store, agent: str, cids: Sequence[str]) -> None:
+    for cid in cids:
+        await bucket.put(f"{agent}.{_PLACE}.{cid}", b"", ttl_s=REMOVED_S)
+
+
+def _remove(store: BlockStore, cids: Sequence[str]) -> None:
+    """Remove the attachments among this content. Blocking I/O."""
+    for root in map(Cid.parse, cids):
+        if not any(tree.pinned for tree in store.trees(root=root)):
+            with suppress(ContentNotFound):
+                store.remove(root)

@@ -1,0 +1,182 @@
+"""Holds tool calls until a person approves them, and reports the wait to the calling turn."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping
+from contextlib import ExitStack
+from contextvars import ContextVar, copy_context
+from dataclasses import dataclass, replace
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+from ...agents._handler_context import Context
+from ...approvals import ApprovalDesk, AwaitedApproval, KeepingDesk, Question, asks_for
+from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
+from ...messaging._serialization import full_name
+from ...storage.turns._replaying_context import TurnContext
+from ._approval_wait_notices import report_to, waiting
+from ._codec import ToolApproval
+from ._result_formatting import whole_text_of, worded
+
+MAX_BYTES = 256 * 1024
+"""Maximum size of the arguments of a call that needs approval. They must be shown in full."""
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovalRule:
+    """The approval that the calls of a tool require.
+
+    Attributes:
+        name: The name of the approval.
+        when: Decides from the arguments whether a call needs approval. If it is None, every call does.
+    """
+
+    name: str
+    when: Callable[[Any], object] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CallingTurn:
+    """The turn that calls a tool.
+
+    Attributes:
+        session: The name of its session, or an empty string if the call cannot be repeated there.
+        tell: Called with the name of each approval that is requested.
+    """
+
+    session: str
+    tell: Callable[[str], object]
+
+
+TURN: ContextVar[CallingTurn | None] = ContextVar("the turn that calls a tool", default=None)
+
+
+def lasting(session: str, ctx: Context) -> str:
+    """Return the session name for `together`, by which a repeated call is recognized.
+
+    An unnamed session in a durable turn uses the id of its first message, because another process may continue the
+    turn. Any other unnamed session cannot be continued, and gets an empty name.
+    """
+    own = f"{ctx.message_id} "
+    if not session.startswith(own) or own == " ":
+        return session
+    return ctx.message_id if _lasts(ctx) else ""
+
+
+def _lasts(ctx: Context) -> bool:
+    """Return whether the work resumes after a restart, as a durable turn or an agent's own task does."""
+    return isinstance(ctx, TurnContext) or not ctx.message_id
+
+
+async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> AsyncGenerator[str | list[str], None]:
+    """Run the tool calls of a turn concurrently. Yield each requested approval, then the list of results."""
+    asked: asyncio.Queue[str | None] = asyncio.Queue()
+
+    async def run() -> list[str]:
+        turn = CallingTurn(session, asked.put_nowait)
+        TURN.set(turn)
+        report_to(turn.tell)
+        return await asyncio.gather(*calls)
+
+    work = asyncio.create_task(run(), name="tools of a turn", context=copy_context())
+    work.add_done_callback(lambda _: asked.put_nowait(None))
+    try:
+        while (approval := await asked.get()) is not None:
+            yield approval
+        yield work.result()
+    finally:
+        if not work.done():
+            work.cancel()
+            await asyncio.wait({work})
+
+
+async def wait_for(approval: ApprovalRule, tool: str, arguments: Mapping[str, Any], ctx: Context) -> None:
+    """Wait until the call is approved, or return at once if it needs no approval.
+
+    Raises:
+        Refused: A person denied the call.
+        DeadlineExceeded: Nobody answered in time.
+        Busy: Too many calls are waiting, or the approvals agent has stopped.
+        ConfigurationError: See `desk_for`.
+        PayloadTooLarge, ValueError: The arguments cannot be shown to a person.
+    """
+    if not asks_for(approval.when, SimpleNamespace(**arguments), ctx.log.bind(tool=tool)):
+        return
+    turn = TURN.get() or CallingTurn("", str)
+    awaited = AwaitedApproval(approval.name)
+    question = _question(approval.name, tool, _shown(ctx.origin, arguments), ctx)
+    question = replace(question, on_id=partial(setattr, awaited, "question_id"))
+    desk = desk_for(approval, tool, ctx)
+    wait = waiting(awaited, ctx)
+    with ExitStack() as stack:
+        if isinstance(desk, KeepingDesk) and (turn.session or _lasts(ctx)):
+            call = (ctx.me, tool, approval.name, turn.session or ctx.message_id, question.payload)
+            await desk.keep_asking(question, repr(call), lambda: stack.enter_context(wait))
+        else:
+            await _ask(desk, question, lambda: stack.enter_context(wait))
+
+
+def desk_for(approval: ApprovalRule, tool: str, ctx: Context) -> ApprovalDesk:
+    """Return the node's approvals agent. Raises `ConfigurationError` if the node has none."""
+    desk = ctx._host.approvals  # pyright: ignore[reportPrivateUsage]
+    if desk is None:
+        raise ConfigurationError(
+            f"tool {tool!r} needs a person's approval ({approval.name}), but node {ctx.node!r} has no approvals "
+            "agent. Add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
+        )
+    return desk
+
+
+def _shown(origin: str, arguments: Mapping[str, Any]) -> bytes:
+    """Encode the `ToolApproval` to show. Each argument is encoded separately, because protobuf maps have no order."""
+    each = (ToolApproval(arguments={name: whole_text_of(value)}) for name, value in arguments.items())
+    return b"".join(part.SerializeToString() for part in (ToolApproval(origin=origin), *each))
+
+
+def _question(approval: str, tool: str, payload: bytes, ctx: Context) -> Question:
+    if len(payload) > MAX_BYTES:
+        raise PayloadTooLarge(f"{len(payload)} bytes are more than a person can approve: at most {MAX_BYTES}")
+    _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+    first = "" if isinstance(cause, str) else cause.first
+    return Question(
+        approval=approval,
+        agent=ctx.me,
+        behavior=tool,
+        sender=ctx.sender,
+        message_id=ctx.message_id,
+        type=full_name(ToolApproval),
+        payload=payload,
+        wait_s=ctx.deadline_s,
+        origin=ctx.origin,
+        causes=tuple(dict.fromkeys(filter(None, (first, ctx.cause, ctx.message_id)))),
+    )
+
+
+async def _ask(desk: ApprovalDesk, question: Question, asked: Callable[[], object]) -> None:
+    answered: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
+    withdraw = desk.ask_approval(question, answered.set_result)
+    try:
+        asked()
+        error = await answered
+    finally:
+        withdraw()
+    if error is not None:
+        raise error
+
+
+def discreet(approval: ApprovalRule) -> ApprovalRule:
+    """Return the rule with the text of errors from `when` removed, because these errors are logged."""
+    when = approval.when
+    return approval if when is None else replace(approval, when=_quiet(when))
+
+
+def _quiet(when: Callable[[Any], object]) -> Callable[[Any], object]:
+    def ask(call: Any) -> object:
+        try:
+            return when(call)
+        except Exception as error:
+            raise RuntimeError(worded(error, secret=True)) from None
+
+    return ask

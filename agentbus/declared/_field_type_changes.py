@@ -1,0 +1,183 @@
+"""Parses a declared message that may have been written when one of its fields had another type.
+
+The number of a field depends only on its name, so ``price: int`` and ``price: float`` share a number. protobuf treats
+a value with the wrong wire type as an unknown field, and the field reads as zero.
+
+Parsing therefore has two steps. A message without unknown fields is returned at once. Otherwise its bytes are compared
+with the descriptor: a number is converted between `int` and `float` if that is exact, and any other conflict raises an
+error. The conversion rewrites the bytes, so that the old value does not travel on as an unknown field.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.internal import api_implementation
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from ..errors import SchemaMismatch
+from ._descriptor_compatibility import TIMESTAMP, is_repeated
+
+_VARINT, _FIXED64, _LENGTH, _GROUP, _FIXED32 = 0, 1, 2, 3, 5
+_WIRE_TYPES: dict[int, int] = {
+    **dict.fromkeys((Field.TYPE_DOUBLE, Field.TYPE_FIXED64, Field.TYPE_SFIXED64), _FIXED64),
+    **dict.fromkeys((Field.TYPE_STRING, Field.TYPE_BYTES, Field.TYPE_MESSAGE), _LENGTH),
+    **dict.fromkeys((Field.TYPE_FLOAT, Field.TYPE_FIXED32, Field.TYPE_SFIXED32), _FIXED32),
+    Field.TYPE_GROUP: _GROUP,
+}
+"""The wire type of each field type that is not a varint."""
+_STORED_AS = {
+    _VARINT: "an integer, a bool or an enum",
+    _FIXED64: "a float",
+    _LENGTH: "a string, bytes, a list or a message",
+    _FIXED32: "a 32-bit number",
+}
+_KEEPS_UNKNOWN_FIELDS = api_implementation.Type() != "python"
+"""The pure Python protobuf replaces a map's value of the wrong type with zero while it parses."""
+_warned: set[str] = set()
+
+
+class ChangedType(SchemaMismatch, DecodeError):
+    """A value was written with another type than its field has. Callers of protobuf expect a `DecodeError`."""
+
+
+def check_when_parsing(kind: Any, *, nested: bool) -> None:
+    """Replace the parsing methods of a declared class. `nested` says whether it has message fields or maps."""
+    # Take protobuf's own methods now. On an instance, each would pass through the Python hooks of `_field_access`,
+    # which cost more than the parsing itself.
+    new, initialize, merge = kind.__new__, kind.__init__, kind.MergeFromString
+    byte_size, discard_unknown_fields = kind.ByteSize, kind.DiscardUnknownFields
+
+    def from_string(data: bytes) -> Message:
+        message = new(kind)
+        initialize(message)
+        size = merge(message, data)
+        if nested:
+            # Comparing sizes is protobuf's quickest way to find unknown fields at any depth.
+            if _KEEPS_UNKNOWN_FIELDS or byte_size(message) == size:
+                discard_unknown_fields(message)
+                if byte_size(message) == size:
+                    return message
+        elif not (unknown := UnknownFieldSet(message)) or not _has_any(kind.DESCRIPTOR, unknown):
+            return message
+        message.Clear()
+        merge(message, _converted(kind.DESCRIPTOR, bytes(data), kind.DESCRIPTOR.full_name))
+        return message
+
+    def merge_from_string(self: Message, data: bytes) -> int:
+        merge(self, from_string(data).SerializePartialToString())
+        return len(data)
+
+    kind.FromString = staticmethod(from_string)
+    kind.MergeFromString = merge_from_string
+    kind.ParseFromString = _parse_from_string
+
+
+def _parse_from_string(self: Message, data: bytes) -> int:
+    self.Clear()
+    return self.MergeFromString(data)
+
+
+def _has_any(descriptor: Any, unknown: Any) -> bool:
+    return any(each.field_number in descriptor.fields_by_number for each in unknown)
+
+
+def _converted(descriptor: Any, data: bytes, path: str) -> bytes:
+    """Return the bytes of a message with every value in the wire type of its field. Raises `ChangedType`."""
+    pieces: list[bytes] = []
+    recognized = False
+    for number, wire_type, value, whole in _wire_fields(data):
+        field = descriptor.fields_by_number.get(number)
+        if field is None:
+            if descriptor.full_name == TIMESTAMP or descriptor.GetOptions().map_entry:  # these never gain fields
+                raise _conflict(path, "another kind of message or a string")
+            pieces.append(whole)
+        else:
+            recognized = True
+            pieces.append(_converted_field(field, wire_type, value, f"{path}.{field.name}") or whole)
+    if pieces and not recognized and path != descriptor.full_name:
+        _warn_of_empty_message(descriptor.full_name, path)
+    return b"".join(pieces)
+
+
+def _converted_field(field: Any, wire_type: int, value: bytes, path: str) -> bytes | None:
+    """Return the field's new bytes with its tag, or None if the stored bytes are right."""
+    expected = _WIRE_TYPES.get(field.type, _VARINT)
+    tag = _varint(field.number << 3 | expected)
+    if wire_type == _LENGTH and field.type == Field.TYPE_MESSAGE:
+        inner = _converted(field.message_type, value, path)
+        return tag + _varint(len(inner)) + inner
+    if wire_type == expected or (wire_type == _LENGTH and is_repeated(field)):
+        return None
+    if wire_type == _VARINT and field.type == Field.TYPE_DOUBLE:
+        number = _read_varint(value, 0)[0]
+        number -= 2**64 if number >= 2**63 else 0
+        if float(number) == number:
+            return tag + struct.pack("<d", number)
+        raise _conflict(path, "an integer that no float can hold exactly")
+    if wire_type == _FIXED64 and field.type == Field.TYPE_INT64:
+        real: float = struct.unpack("<d", value)[0]
+        if real.is_integer() and -(2**63) <= real < 2**63:
+            return tag + _varint(int(real) % 2**64)
+    raise _conflict(path, _STORED_AS.get(wire_type, "a group"))
+
+
+def _conflict(path: str, stored_as: str) -> ChangedType:
+    return ChangedType(
+        f"{path} was written as {stored_as}, but the field has another type here. Restore the field's earlier type, "
+        "and declare the new type under a new field name."
+    )
+
+
+def _warn_of_empty_message(type_name: str, path: str) -> None:
+    """A newer sender that sets only new fields writes the same bytes, so this case cannot be an error."""
+    if type_name not in _warned:
+        _warned.add(type_name)
+        logging.getLogger("agentbus").warning(
+            "%s holds data, but none of the fields of %s, so it reads as empty. If the field has changed its type, "
+            "restore the earlier type and declare the new type under a new field name.",
+            path,
+            type_name,
+        )
+
+
+def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
+    """Yield the number, the wire type, the value and the whole bytes of each field in data that protobuf has parsed."""
+    end = 0
+    while end < len(data):
+        start = end
+        tag, value_start = _read_varint(data, start)
+        wire_type = tag & 7
+        if wire_type == _VARINT:
+            end = _read_varint(data, value_start)[1]
+        elif wire_type == _LENGTH:
+            length, value_start = _read_varint(data, value_start)
+            end = value_start + length
+        elif wire_type in (_FIXED64, _FIXED32):
+            end = value_start + (8 if wire_type == _FIXED64 else 4)
+        else:
+            end = len(data)  # a group of proto2 has no length, so the rest of the message stays as it is
+        yield tag >> 3, wire_type, data[value_start:end], data[start:end]
+
+
+def _read_varint(data: bytes, start: int) -> tuple[int, int]:
+    """Return the value and the position after it."""
+    value = 0
+    for index, byte in enumerate(data[start : start + 10]):
+        value |= (byte & 0x7F) << 7 * index
+        if byte < 0x80:
+            return value % 2**64, start + index + 1
+    raise DecodeError("The message ends inside a number.")
+
+
+def _varint(value: int) -> bytes:
+    written = bytearray()
+    while value > 0x7F:
+        written.append(value & 0x7F | 0x80)
+        value >>= 7
+    return bytes([*written, value])

@@ -1,0 +1,110 @@
+"""The settings of one run of the self-healing demo: its agents, its work and its faults."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from agentbus.sharding._model import ShardJob
+
+from ._cli_options import FAULTS
+from ._scoring_workload import Floats
+
+SERVERS = 3
+JOB = "telemetry"
+REALM = "selfhealing"
+RUSH = 3000.0
+"""The minimum rate, in records per second, after all faults were healed."""
+AGENTS = ("membership", "detection", "healer")
+"""The agents that each node hosts in addition to its scorer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Lie:
+    """The settings of the ``lie`` fault.
+
+    Attributes:
+        liars: how many agents lie at once.
+        share: the fraction of its shards' records that a liar falsifies, from 0 to 1.
+        poison: whether a liar publishes correct scores but wrong checkpoints.
+        accuse: whether a liar also reports all other agents' work as wrong.
+    """
+
+    liars: int = 1
+    share: float = 1.0
+    poison: bool = False
+    accuse: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealingPlan:
+    """The settings of one run.
+
+    Attributes:
+        records: one row for each record.
+        source: a readable name for the origin of the records.
+        faults: the kinds of fault, in order.
+        agents: the number of agents. The last third of them connect through the relay.
+        shards: the number of shards.
+        batch: records in a batch.
+        pace: the records per second while faults remain.
+        rush: the records per second after the last fault, until all records have been sent once.
+        seed: the seed for choosing the victims.
+        lie: the settings of the ``lie`` fault.
+        secure: whether to use a realm with identities.
+        liars: how many liars the agents must tolerate (f). A quorum is f + 1.
+        stop_s: how long an agent stays frozen, in seconds.
+        cut_s: how long a partition lasts, in seconds.
+        down_s: seconds until a dead broker is started again.
+        patience_s: seconds that a fault may take to be healed.
+        settle_s: how long all agents must be up before the next fault, in seconds, so that shards return to their
+            preferred owners.
+        rest_s: how long no shard may have moved before the next fault, in seconds.
+    """
+
+    records: Floats
+    source: str
+    faults: Sequence[str] = FAULTS
+    agents: int = 12
+    shards: int = 16
+    batch: int = 40
+    pace: float = 300.0
+    rush: float = RUSH
+    seed: int = 1
+    lie: Lie = field(default_factory=Lie)
+    secure: bool = False
+    liars: int = 1
+    stop_s: float = 10.0
+    cut_s: float = 8.0
+    down_s: float = 3.0
+    patience_s: float = 45.0
+    settle_s: float = 4.0
+    rest_s: float = 2.0
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the agents' nodes."""
+        return tuple(f"agent-{number}" for number in range(1, self.agents + 1))
+
+    @property
+    def behind(self) -> tuple[str, ...]:
+        """The nodes that connect through the relay: a third of all nodes, and never a majority."""
+        return self.names[self.agents - self.agents // 3 :]
+
+    @property
+    def brokers(self) -> tuple[str, ...]:
+        """The names of the nats-servers."""
+        return tuple(f"server-{index}" for index in range(SERVERS))
+
+    @property
+    def job(self) -> ShardJob:
+        """The sharded job that the agents work on."""
+        return ShardJob(name=JOB, shards=self.shards, replicas=SERVERS)
+
+    @property
+    def about(self) -> str:
+        """A one-line description of the run."""
+        return (
+            f"{self.agents} agents, {SERVERS} brokers, {len(self.records):,} records of {self.source} in "
+            f"{self.shards} shards; seed {self.seed}{'; with identities' if self.secure else ''}"
+        )

@@ -1,0 +1,392 @@
+"""`Federation`, the coordinator that trains one model with many learners in rounds."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections.abc import AsyncGenerator, Callable, Collection, Generator, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from types import MappingProxyType
+from typing import Any
+
+from .._subjects import check_name
+from .._validation import count as whole_number
+from ..errors import AgentBusError, ConfigurationError, Conflict
+from ..faults import LEFT_OUT, Fault
+from ..runtime._node import Node
+from ._aggregation_rules import SPARE, AggregationRule, mean
+from ._codec import LearnerHere, LearnRequest, from_offer, from_plan
+from ._learner_discovery import LearnerDiscovery
+from ._learner_requests import LearnerClient, RoundLimits
+from ._list_and_drop_runs import described
+from ._model import COUNTED, DIED, LATE, REFUSED, Done, Evaluated
+from ._round_orchestration import Participants, Settings
+from ._run_checkpoints import RunCheckpoints
+from ._run_identity import RunIdentity, setting
+from ._server_optimizers import ServerRule, optimize
+from ._training_state import GlobalModel, Stage, TrainingState
+from ._update_collection import PlainCollector, RoundResult, SecureCollector, UpdateCollector
+from ._update_compression import Compression
+from ._weight_layout import ModelLayout, check_finite
+from ._weight_serialization import Array, Weights, arrays
+from .privacy._gaussian_noise import Noise
+from .privacy._privacy_requirements import Privacy, PrivacyPolicy
+from .standby import CoordinatorFailover
+
+ROUNDS = 5
+"""A learner is reported after it has been left out of this many rounds in a row."""
+
+
+class ExclusionReporter:
+    """Creates faults for learners that are left out repeatedly, for the agents on the coordinator's node."""
+
+    def __init__(self, federation: str) -> None:
+        self._reason = f"the federation {federation!r} leaves its updates out"
+        self._rounds: dict[str, int] = {}
+
+    def hear(
+        self,
+        outcomes: Mapping[str, str],
+        there: Mapping[str, LearnerHere],
+        details: Mapping[str, str] = MappingProxyType({}),
+    ) -> Iterator[Fault]:
+        """Record the outcomes of a round, and yield the faults that start or end with it.
+
+        A fault starts when a learner has been left out `ROUNDS` times in a row, and ends when its update counts again.
+        A learner that was left out only because the rule always drops some is treated as counted. Other agents detect
+        slow and dead learners.
+        """
+        for name, outcome in outcomes.items():
+            if outcome in (LATE, DIED) or name not in there:
+                continue
+            before = self._rounds.pop(name, 0)
+            over = outcome == COUNTED or details.get(name) is SPARE  # not ==: a learner that refuses can send any text
+            if not over:
+                self._rounds[name] = before + 1
+            if before >= ROUNDS if over else before + 1 == ROUNDS:
+                here = there[name]
+                yield Fault(
+                    kind=LEFT_OUT,
+                    agent=name,
+                    node=here.node,
+                    epoch=here.epoch,
+                    reason=self._reason,
+                    recovered=over,
+                )
+
+
+class Federation:
+    """The coordinator of a federated training.
+
+    Args:
+        node: the node that sends the requests to the learners.
+        start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. Their types and shapes
+            never change.
+        name: the name of the training, which must equal the learners' `federation`.
+        enough: how many updates a round needs. None waits for all learners that are online.
+        sample: the fraction of the learners that take part in a round. Each round draws them again.
+        grace_s: how many more seconds the other learners get once enough have answered.
+        deadline_s: the longest time that a round may take, in seconds.
+        rule: combines the learners' updates: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`.
+        server: a server optimizer that is applied to the combined change: `momentum` or `adam`.
+        compress: compresses the learners' updates: `top_k` or `eight_bit`.
+        privacy: `masks` or `homomorphic`, which hide each update from the coordinator, or `noise`, or a list
+            such as ``[masks(threshold=3), noise(sigma=4)]``.
+        restart: whether the first call of `rounds` gives up the saved run of this name, instead of continuing it.
+
+    Raises:
+        ConfigurationError: an argument is invalid, or conflicts with another argument.
+
+    Attributes:
+        name: the name of the training.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        start: Weights,
+        *,
+        name: str = "default",
+        enough: int | None = None,
+        sample: float = 1.0,
+        grace_s: float = 1.0,
+        deadline_s: float = 60.0,
+        rule: AggregationRule | None = None,
+        server: ServerRule | None = None,
+        compress: Compression | None = None,
+        privacy: Privacy | None = None,
+        restart: bool = False,
+    ) -> None:
+        self.name = check_name(name, "federation")
+        self._node = node
+        weights = [each.copy() for each in arrays(start, "start")]
+        check_finite(start)
+        _check(enough, sample, grace_s, deadline_s)
+        if isinstance(rule, Noise) and privacy is None:
+            rule, privacy = None, rule
+        policy = PrivacyPolicy.of(privacy, "privacy")
+        _check_combination(policy, rule, compress)
+        layout = ModelLayout.of(start, local_statistics=policy.noise is not None)
+        if policy.noise is not None and not layout.shared and not layout.frozen:
+            raise ConfigurationError(
+                "start has no trained array that noise could be added to, because integer arrays are counters. "
+                "Convert the arrays that the learners train to floating-point numbers."
+            )
+        terms = RoundLimits(enough, grace_s, deadline_s)
+        self._settings = Settings(name=self.name, terms=terms, sample=sample, policy=policy)
+        self._rule = rule or mean()
+        self._server = server
+        self._compress = compress
+        self._restart = restart
+        self._noise = policy.noise
+        self._noised = 0  # the number of models that the generator of the noise has been used for
+        identity = {"rule": setting(self._rule), "server": setting(server), "sample": repr(float(sample))}
+        identity["privacy"] = str(policy)
+        self._training = TrainingState(self.name, weights, layout, identity, noisy=policy.noise is not None)
+        self._plan = "{}"
+        self._saved_run = 0
+        self._reports = ExclusionReporter(self.name)
+        self._unevaluated: set[str] = set()
+        self._post = CoordinatorFailover(node, self.name)
+        self._ids = 0
+
+    @property
+    def weights(self) -> list[Array]:
+        """The current weights: the result of the last round, or the initial weights."""
+        return self._training.model.layout.label(self._training.model.weights)
+
+    def epsilon(self, rounds: int, delta: float = 1e-5) -> float:
+        """Return the privacy loss of one learner under ``privacy=noise(...)``: see `agentbus.learning.epsilon`.
+
+        Every model that was released counts with the noise that it had, in all calls of `rounds` and also in a round
+        that was repeated after a crash. The stored account is read when `rounds` starts. The result is infinite for a
+        run that version 0.1 has saved.
+
+        Args:
+            rounds: the number of rounds in all calls together. Those that are not made yet count with the present
+                settings. A smaller number than the rounds that were made does not lower the result.
+            delta: the probability with which the bound may fail.
+
+        Raises:
+            ConfigurationError: the federation adds no noise, an argument is out of range, or the extra ``privacy`` is
+                missing.
+        """
+        account, settings = self._training.account, self._settings
+        if account is None:
+            raise ConfigurationError("epsilon: this federation adds no noise: give it privacy=noise(sigma=...)")
+        if whole_number("epsilon: rounds", rounds) < 0:
+            raise ConfigurationError(f"epsilon: rounds={rounds!r}: use a whole number from 0")
+        further = max(0, int(rounds) - self._training.model.identity.rounds)
+        release = settings.policy.release(settings.sample, account.learners)
+        return account.plus(release._replace(models=further)).epsilon(delta)
+
+    async def rounds(
+        self, count: int, /, *, until: Callable[[Done], object] | None = None, **plan: Any
+    ) -> AsyncGenerator[Done]:
+        """Train for `count` rounds, and yield each round when it is over.
+
+        If the same program has left an unfinished run, this call continues that run. If another coordinator of this
+        name is at work, this call stands by. It takes over if that coordinator dies, and otherwise ends with the same
+        weights. Use `until` to end a run early, because leaving the loop leaves the run unfinished.
+
+        A further call starts from the present weights and the present state of the server optimizer, and may have
+        another plan.
+
+        Args:
+            count: how many rounds.
+            until: is called with each round, and returns whether that round is the last.
+            plan: values for the learners, as ``plan["epochs"]``: numbers, strings, lists and dictionaries.
+
+        Raises:
+            TooFewReplies: not enough learners came before `deadline_s`, or no update of a round could be used.
+            ConfigurationError: an argument is invalid, or the saved run differs from this program.
+            Busy: `restart` is set, and another coordinator is at work.
+        """
+        if isinstance(count, bool) or not isinstance(count, int) or count < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(f"rounds({count!r}): use a whole number from 0")
+        self._plan = text = from_plan(plan)
+        training = self._training
+        stage = training.next_stage(text, count)
+        post = self._post = self._post.again()
+        async with post, LearnerDiscovery(self._node, self.name) as roster:
+            if self._restart:
+                await self._give_up(post)
+            log = self._node.log.bind(federation=self.name)
+            checkpoints = RunCheckpoints(training, stage, post, partial(self._recall, roster), log, self._new_id())
+            while True:
+                with suppress(Conflict):  # this coordinator was silent for too long, and another one has taken over
+                    if not await checkpoints.resume():
+                        return
+                    self._saved_run = post.record.run
+                    with self._connected(roster, text, training.model.identity, post.record.run) as learners:
+                        rng = self._node.make_rng(f"federation {self.name} {asyncio.get_running_loop().time()}")
+                        last = training.model.number >= count
+                        if last:  # the former coordinator has ended before it could finish the run, or count is 0
+                            await checkpoints.save(training.model, finished=True)
+                            training.advance(stage, training.model, ended=True)
+                        else:
+                            training.model = await learners.introduce(training.model)
+                        while not last:
+                            done = await self._round(stage, learners, checkpoints, rng)
+                            last = done.number >= count or (until is not None and bool(until(done)))
+                            await checkpoints.save(training.model, finished=last)
+                            training.advance(stage, training.model, ended=last)
+                            yield done
+                    return
+
+    async def evaluate(self, **plan: Any) -> Evaluated:
+        """Have the learners evaluate the present weights, without training and without changing the saved run.
+
+        Args:
+            plan: values for the learners, as in `rounds`. By default, the learners get the plan of the last call.
+
+        Returns:
+            The mean of each metric by name. Its attribute `evaluations` has each learner's outcome and metrics.
+
+        Raises:
+            TooFewReplies: not enough learners came before `deadline_s`.
+            ConfigurationError: no learner has an `evaluate` method.
+        """
+        text = from_plan(plan) if plan else self._plan
+        async with LearnerDiscovery(self._node, self.name) as roster:
+            with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
+                await learners.introduce(self._training.model)
+                found = await self._evaluate(learners)
+        if not found.evaluations:
+            raise ConfigurationError(
+                f"No learner of the federation {self.name!r} can evaluate. Give the learners a method "
+                "evaluate(self, weights, plan) that returns metrics."
+            )
+        return found
+
+    def _new_id(self) -> int:
+        """Return a random number above 0 that a simulation can repeat."""
+        self._ids += 1
+        name = f"federation {self.name} {self._ids} {asyncio.get_running_loop().time()}"
+        return self._node.make_rng(name).getrandbits(63) + 1
+
+    async def _give_up(self, post: CoordinatorFailover) -> None:
+        record, self._restart = await post.give_up(), False
+        if record is not None and (record.account is not None or not record.finished):
+            old = described(self.name, record)
+            try:
+                spent: object = old.epsilon()
+            except ConfigurationError as error:
+                spent = f"unknown ({error})"
+            self._node.log.warning(
+                "gave up the saved run", federation=self.name, after=old.round, epsilon=spent, delta=1e-5
+            )
+
+    @contextmanager
+    def _connected(
+        self, roster: LearnerDiscovery, plan: str, identity: RunIdentity, saved_run: int
+    ) -> Generator[Participants]:
+        """Provide the learners, and withdraw the weights that were offered to them at the end."""
+        about = LearnRequest(
+            federation=self.name,
+            run=self._new_id(),
+            training=identity.training or 1,
+            saved_run=saved_run,
+            plan=plan,
+            compression=self._collecting().compression,
+            offer=from_offer(self._settings.policy.offer),
+        )
+        asker = LearnerClient(self._node, about)
+        try:
+            yield Participants(self._settings, roster, asker)
+        finally:
+            asker.close()
+
+    async def _recall(
+        self, roster: LearnerDiscovery, identity: RunIdentity, saved_run: int
+    ) -> tuple[int, list[Array]] | None:
+        with self._connected(roster, "", identity, saved_run) as learners:
+            return await learners.recall(identity.layout)
+
+    def _collecting(self) -> UpdateCollector:
+        scheme = self._settings.policy.scheme
+        return (
+            PlainCollector(self._noise or self._rule, self._compress)
+            if scheme is None
+            else SecureCollector(scheme, self._noise)
+        )
+
+    async def _round(
+        self, stage: Stage, learners: Participants, checkpoints: RunCheckpoints, rng: random.Random
+    ) -> Done:
+        training, account, settings = self._training, self._training.account, self._settings
+        number, divisor = training.model.number + 1, 0
+        if account is not None and self._noise is not None:
+            if self._noised != account.models:  # a continued run must not repeat the noise of a seed
+                self._noise = self._noise.resumed(account.models)
+            self._noised = account.models + 1
+            seed = self._noise.seed
+            rng = random.SystemRandom() if seed is None else random.Random(f"{seed}/{account.models}")
+            divisor = self._noise.learners or account.learners
+        found = await learners.train(
+            number, training.model, self._collecting(), rng, learners=divisor, relayout=partial(self._thaw, learners)
+        )
+        if account is not None:
+            release = settings.policy.release(settings.sample, len(learners.there))
+            await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
+        training.advance(stage, self._stepped(training.model, found), ended=False)
+        learners.load(training.model)
+        evaluated = await self._evaluate(learners)
+        for report in self._reports.hear(found.outcomes, learners.told, found.details):
+            with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
+                await self._node.publish(report, topic=self._node.name)
+        return found.done(number, evaluated)
+
+    def _stepped(self, model: GlobalModel, found: RoundResult) -> GlobalModel:
+        """Return the model after a round."""
+        new, state, layout = found.vector, model.server, model.layout
+        assert new is not None
+        if self._server is not None:
+            new, state = optimize(self._server, layout.vector(model.weights), new, state, layout)
+        number = model.number + 1
+        return GlobalModel(number, layout.model(new, model.weights), state, model.identity.after_round(number))
+
+    def _thaw(self, learners: Participants, places: Collection[int]) -> GlobalModel:
+        layout = self._training.model.layout
+        self._node.log.warning(
+            "fit has changed frozen arrays, which count as trained from now on",
+            federation=self.name,
+            arrays=[layout.names[place] for place in sorted(places)],
+        )
+        model = self._training.model = self._training.model.with_layout(layout.thaw(places))
+        learners.load(model)
+        return model
+
+    async def _evaluate(self, learners: Participants) -> Evaluated:
+        found = await learners.evaluate(self._training.model.number)
+        failed = {name: each.detail for name, each in found.evaluations.items() if each.outcome == REFUSED}
+        for name in sorted(failed.keys() - self._unevaluated):
+            self._node.log.warning(
+                "a learner is missing from the evaluation", federation=self.name, learner=name, reason=failed[name]
+            )
+        self._unevaluated = set(failed)
+        return found
+
+
+def _check_combination(policy: PrivacyPolicy, rule: AggregationRule | None, compress: Compression | None) -> None:
+    if policy.noise is not None and rule is not None:
+        raise ConfigurationError(f"rule={rule!r} and privacy={policy} both combine the updates: choose one")
+    if policy.scheme is not None and rule is not None and rule.single:
+        raise ConfigurationError(
+            f"rule={rule!r} must see single updates, and privacy={policy} hides them: leave one of them out"
+        )
+    if policy.scheme is not None and compress is not None:
+        raise ConfigurationError(f"compress={compress!r} does not work with privacy={policy}: leave one out")
+
+
+def _check(enough: object, sample: object, grace_s: object, deadline_s: object) -> None:
+    if enough is not None and (isinstance(enough, bool) or not isinstance(enough, int) or enough < 1):
+        raise ConfigurationError(f"enough={enough!r}: use a number of learners, from 1, or None for all")
+    if not isinstance(sample, int | float) or not 0 < sample <= 1:
+        raise ConfigurationError(f"sample={sample!r}: use a share of the learners, above 0 and up to 1")
+    for name, value, least in (("grace_s", grace_s, 0.0), ("deadline_s", deadline_s, 1e-3)):
+        if not isinstance(value, int | float) or not least <= value < math.inf:
+            raise ConfigurationError(f"{name}={value!r}: use a number of seconds")

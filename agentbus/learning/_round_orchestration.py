@@ -1,0 +1,279 @@
+"""The coordinator's work with its learners: draw them, repeat a failed attempt, evaluate, and recover lost weights.
+
+A single event must not end a run. When an attempt at a round fails, the next attempt therefore leaves out the learners
+that caused the failure and gets a new deadline. A round fails only if too few other learners remain.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from ..errors import TooFewReplies
+from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
+from ._learner_discovery import RETURN_S, LearnerDiscovery
+from ._learner_requests import LEAST_S, LearnerAnswer, LearnerClient, RoundAnswers, RoundLimits, accept
+from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
+from ._training_state import GlobalModel
+from ._update_collection import RoundInput, RoundResult, UpdateCollector
+from ._weight_layout import ModelLayout, digest
+from ._weight_serialization import Array, fault
+from .privacy._privacy_requirements import PrivacyPolicy
+
+SAMPLES = "samples"
+"""The key by which `Learner.evaluate` returns its number of examples."""
+EXTENSIONS = 3
+"""How often a round gets a new deadline, because other learners can take over or because a message was lost."""
+FAILURES = 2
+"""A run with noise and sampling ends when every learner has failed this often since the last usable update."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The arguments of `Federation` that control a round."""
+
+    name: str
+    terms: RoundLimits
+    sample: float
+    policy: PrivacyPolicy
+
+    @property
+    def poisson(self) -> bool:
+        """Whether each learner is drawn independently, as the amplification of privacy by sampling assumes."""
+        return self.policy.noise is not None and self.policy.scheme is None and self.sample < 1
+
+
+class Participants:
+    """Runs training and evaluation requests on the learners of one coordinator.
+
+    Args:
+        settings: control a round.
+        roster: tracks which learners are online.
+        asker: sends the requests.
+
+    Attributes:
+        there: the learners that were online when the last attempt started.
+        told: each learner's last reply to the roll call.
+    """
+
+    def __init__(self, settings: Settings, roster: LearnerDiscovery, asker: LearnerClient) -> None:
+        self._settings = settings
+        self._roster = roster
+        self._asker = asker
+        self._loop = asyncio.get_running_loop()
+        self._failures = Counter[str]()
+        self.there: list[str] = []
+        self.told = roster.told
+        roster.idle = asker.idle
+
+    async def ready(self) -> list[str]:
+        """Wait for enough learners. Raises `TooFewReplies`."""
+        self.there = await self._roster.ready(*self._settings.terms)
+        return self.there
+
+    async def introduce(self, model: GlobalModel) -> GlobalModel:
+        """Wait for the learners and `load` the first model. A plain list gets its names from the learners' models."""
+        await self.ready()
+        if not model.layout.names and (layout := await self._described(model.layout)).names:
+            model = model.with_layout(layout)
+        self.load(model)
+        return model
+
+    def load(self, model: GlobalModel) -> None:
+        """Make all further requests about this model."""
+        self._asker.load(model.weights, model.number, model.layout, model.identity.frozen_hash)
+
+    # -- training ------------------------------------------------------------------------------------------------------
+
+    async def train(
+        self,
+        number: int,
+        model: GlobalModel,
+        collecting: UpdateCollector,
+        rng: random.Random,
+        *,
+        learners: int,
+        relayout: Callable[[Collection[int]], GlobalModel],
+    ) -> RoundResult:
+        """Make attempts at a round until one attempt brings new weights.
+
+        Args:
+            learners: the number of learners in the fixed divisor; 0 for the number that is there.
+            relayout: turns these frozen arrays into trained arrays, and returns the new model.
+
+        Raises:
+            TooFewReplies: too few learners are there or could deliver an update.
+        """
+        settings, roster = self._settings, self._roster
+        enough, grace_s, deadline_s = settings.terms
+        ends_s = self._loop.time() + deadline_s
+        failed: dict[str, str] = {}
+        names: list[str] | None = None
+        extensions = EXTENSIONS
+        while True:
+            if names is None:
+                self.there = await roster.ready(enough, grace_s, max(LEAST_S, ends_s - self._loop.time()))
+                names = self._draw(self._candidates(failed), rng)
+            found = await self._attempt(number, names, model, collecting, learners, ends_s)
+            if found.thawed:  # the same learners repeat the round, and reuse their training
+                model, ends_s = relayout(found.thawed), self._loop.time() + deadline_s
+                continue
+            if found.vector is not None and not self._all_fail(found):
+                return found
+            names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
+            failed |= {name: why for name, why in found.left_out.items() if why}
+            others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.policy.least
+            if extensions and news and (others or self._was_lost(news)):
+                ends_s, extensions = self._loop.time() + deadline_s, extensions - 1
+            ends_s = max(ends_s, roster.no_link_s + deadline_s)
+            hopeless = set(roster.awake) <= failed.keys() and not {LATE, DIED} & set(failed.values())
+            if hopeless or found.vector is not None or self._loop.time() >= ends_s:
+                longer = ": raise deadline_s if they need longer" if LATE in found.left_out.values() else ""
+                raise TooFewReplies(f"round {number} of federation {settings.name!r}: {found.why}{longer}")
+            if not others:
+                await asyncio.sleep(grace_s)  # they may still compute for an earlier coordinator, or start again
+
+    async def _attempt(
+        self,
+        number: int,
+        names: list[str],
+        model: GlobalModel,
+        collecting: UpdateCollector,
+        learners: int,
+        ends_s: float,
+    ) -> RoundResult:
+        settings, roster, layout = self._settings, self._roster, model.layout
+        begun = RoundInput(
+            number=number,
+            names=names,
+            expected=settings.sample * (learners or len(self.there)),
+            at=layout.vector(model.weights),
+            forms=layout.shared_forms,
+            keys=roster.keys,
+            layout=layout,
+            weights=model.weights,
+            outdated=roster.outdated,
+            may_be_empty=settings.poisson,  # another draw would make each learner more likely than `sample`
+        )
+        terms = settings.terms._replace(deadline_s=max(LEAST_S, ends_s - self._loop.time()))
+        if settings.policy.noise is not None:
+            terms = terms._replace(enough=None)  # otherwise one learner could make others late
+        found = await collecting.collect(self._asker, begun, terms)
+        roster.note(found.outcomes)
+        return found
+
+    def _candidates(self, failed: Mapping[str, str]) -> list[str]:
+        """Prefer the learners that have not failed in this round, and then those that were only late or away."""
+        untried = [name for name in self.there if name not in failed]
+        unbroken = [name for name in self.there if failed.get(name, LATE) in (LATE, DIED)]
+        return next((names for names in (untried, unbroken) if len(names) >= self._settings.policy.least), self.there)
+
+    def _draw(self, names: list[str], rng: random.Random) -> list[str]:
+        settings = self._settings
+        if settings.poisson:
+            return [name for name in names if rng.random() < settings.sample]
+        size = settings.policy.most(max(settings.policy.least, round(settings.sample * len(self.there))))
+        return names if size >= len(names) else sorted(rng.sample(names, size))
+
+    def _all_fail(self, found: RoundResult) -> bool:
+        """Return whether the rounds have consisted of noise alone for so long that no learner seems to work."""
+        if not self._settings.poisson or COUNTED in found.outcomes.values():
+            self._failures.clear()
+            return False
+        self._failures.update(name for name, outcome in found.outcomes.items() if outcome != DIED)
+        return all(self._failures[name] >= FAILURES for name in self.there)
+
+    def _was_lost(self, outcomes: Mapping[str, str]) -> bool:
+        """Return whether a learner was late although it did not compute, so that a message must have been lost."""
+        return any(outcome == LATE and not self._roster.told[name].works for name, outcome in outcomes.items())
+
+    # -- evaluation ----------------------------------------------------------------------------------------------------
+
+    async def evaluate(self, number: int) -> Evaluated:
+        """Have all learners that are there evaluate the loaded weights."""
+        roster, terms = self._roster, self._settings.terms
+        able = [name for name in self.there if roster.told[name].evaluates]
+        asleep = roster.names.difference(roster.awake)
+        names = [name for name in able if name not in asleep]
+        heard, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
+        while names:
+            steps = dict.fromkeys(names, b"")
+            heard = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms, whole=roster.outdated)
+            roster.note(heard.outcomes)
+            # A restart of the broker must not leave a round without the evaluation that `until` reads.
+            outage = begun_s - RETURN_S <= roster.no_link_s and self._loop.time() < roster.no_link_s + RETURN_S
+            lost = DIED in heard.outcomes.values() or (not heard.replies and self._was_lost(heard.outcomes))
+            if not (lost and outage):
+                break
+            await asyncio.sleep(RETURN_S / 20)
+        return _evaluated(dict.fromkeys(able, LATE) | heard.outcomes, heard, roster.outdated)
+
+    # -- what the learners know of the model ---------------------------------------------------------------------------
+
+    async def _described(self, layout: ModelLayout) -> ModelLayout:
+        """Give a plain list the names and kinds on which more than half of the learners' own models agree."""
+        names = [name for name in self.there if self._roster.told[name].has_model]
+        if 2 * len(names) <= len(self.there):
+            return layout
+        heard = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)
+        self._roster.note(heard.outcomes)
+        agreeing: dict[frozenset[tuple[str, str]], list[ModelLayout]] = {}
+        for _, told in sorted(heard.replies.items()):
+            with suppress(ValueError):
+                own = ModelLayout.from_json(told.reply.layout)
+                agreeing.setdefault(frozenset(zip(own.names, own.kinds, strict=True)), []).append(own)
+        majority = max(agreeing.values(), key=len, default=list[ModelLayout]())
+        if 2 * len(majority) <= len(self.there) - len(names) + len(heard.replies):
+            return layout
+        adopted = Counter(layout.adopt(own) for own in majority)
+        return max(adopted, key=lambda each: (bool(each.names), adopted[each]))
+
+    async def recall(self, layout: ModelLayout) -> tuple[int, list[Array]] | None:
+        """Return the round and the shared arrays that most learners still have of the saved run, if any."""
+        names = [name for name in await self.ready() if name not in self._roster.outdated]
+        heard = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.terms)
+        votes, models = Counter[tuple[int, bytes]](), dict[tuple[int, bytes], list[Array]]()
+        for told in heard.replies.values():
+            with suppress(ValueError):
+                shared = to_weights(told.reply.weights, told.data)
+                if told.reply.HasField("weights") and not fault(shared, layout.shared_forms):
+                    key = told.reply.version, digest(shared)
+                    votes[key] += 1
+                    models[key] = shared
+        best = max(votes, key=lambda key: (votes[key], key), default=None)
+        return None if best is None else (best[0], models[best])
+
+
+def _check_samples(_name: str, told: LearnerAnswer) -> tuple[str, str]:
+    samples = told.reply.metrics.get(SAMPLES, 0.0)
+    if not 0 <= samples < math.inf:
+        return REFUSED, f"evaluate returned samples={samples}. Return the number of examples."
+    return COUNTED, ""
+
+
+def _evaluated(outcomes: Mapping[str, str], heard: RoundAnswers, outdated: Collection[str]) -> Evaluated:
+    """Weight each learner by the samples of its evaluation, else of its last training, else by the others' mean."""
+    known: dict[str, float] = {}
+    for name, (reply, _) in heard.replies.items():
+        if SAMPLES in reply.metrics:
+            known[name] = reply.metrics[SAMPLES]
+        elif reply.samples > (name in outdated):  # version 0.1 sends 1 for an unknown number
+            known[name] = reply.samples
+    usual = _mean([samples for samples in known.values() if samples])
+    found: dict[str, Evaluation] = {}
+    for name, outcome in sorted(outcomes.items()):
+        if name in heard.replies:
+            metrics = {key: value for key, value in sorted(heard.replies[name].reply.metrics.items()) if key != SAMPLES}
+            found[name] = Evaluation(outcome, metrics, known.get(name, usual))
+        else:
+            found[name] = Evaluation(outcome, detail=heard.details.get(name, ""))
+    return Evaluated(found)
+
+
+def _mean(samples: Sequence[float]) -> float:
+    return sum(samples) / len(samples) if samples else 1

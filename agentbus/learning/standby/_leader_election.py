@@ -1,0 +1,119 @@
+"""Leader election: wait for the coordinator lease, and watch it for changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar
+
+from ...errors import NotConnected, StorageFailed
+from ...storage import Bucket
+from ...storage.leases import Holder, Lease, LeaseConfig, Leases
+from ...storage.leases._codec import decode
+from ...storage.leases._holder_liveness import HolderLiveness
+from ._run_store import RETRY_S
+
+if TYPE_CHECKING:
+    from ...runtime._node import Node
+
+T = TypeVar("T")
+CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.5, stale_s=12.0)
+MISSED_POLLS = 3
+"""A coordinator counts as dead after this many polls in a row find no subscriber on its node. A node that has only
+lost its connection reconnects sooner."""
+
+
+class LeaderElection:
+    """Waits for the coordinator lease of a federation, and then holds it until `end`.
+
+    Args:
+        node: the coordinator's node.
+        bucket: the bucket that holds the lease.
+        key: the key of the lease.
+        me: a name that distinguishes this coordinator from others on its node.
+
+    Attributes:
+        contested: whether `come` has seen another coordinator renew the lease.
+    """
+
+    def __init__(self, node: Node, bucket: Bucket, key: str, me: str) -> None:
+        self._bucket = bucket
+        self._key = key
+        self._held = asyncio.Event()
+        holder = Holder(name=me, epoch=node.epoch, node=node.name)
+        liveness = HolderLiveness(node.port, node.peers, looks=MISSED_POLLS)
+        self._leases = Leases(
+            bucket, holder, config=CONFIG, judge=liveness, on_acquired=lambda _key, token: self._acquired(token)
+        )
+        self._first_seen_s: dict[Holder, float] = {}
+        self.token = 0
+        self.contested = False
+
+    def _acquired(self, token: int) -> None:
+        self.token = token
+        self._held.set()
+
+    async def come(self, look: Callable[[], Awaitable[T | None]]) -> T | None:
+        """Wait for the lease and return None, or return the first result of `look` that is not None.
+
+        `look` is called whenever the active coordinator renews or releases the lease.
+        """
+        lease = self._leases.lease(self._key)
+        lease.want()
+        following = asyncio.create_task(self._follow(lease, look), name=f"{self._key}: stand by")
+        holding = asyncio.create_task(self._held.wait(), name=f"{self._key}: wait")
+        try:
+            await asyncio.wait({following, holding}, return_when=asyncio.FIRST_COMPLETED)
+            return following.result() if following.done() else None
+        finally:
+            following.cancel()
+            holding.cancel()
+            await asyncio.gather(following, holding, return_exceptions=True)
+
+    async def _follow(self, lease: Lease, look: Callable[[], Awaitable[T | None]]) -> T:
+        while True:
+            try:
+                async with self._bucket.watch(self._key) as changes:
+                    async for change in changes:
+                        if change.deleted:
+                            lease.nudge()
+                        else:
+                            self._see(decode(change.value).holder)
+                        if (found := await look()) is not None:
+                            return found
+            except (StorageFailed, NotConnected):
+                await asyncio.sleep(RETRY_S)
+
+    def _see(self, holder: Holder) -> None:
+        now = asyncio.get_running_loop().time()
+        held_s = now - self._first_seen_s.setdefault(holder, now)
+        self.contested = holder != self._leases.me and held_s >= CONFIG.renew_s / 2
+
+    async def unless_held(self) -> Holder | None:
+        """Take the lease if it is free or its holder has died. Otherwise return the living holder."""
+        self._leases.lease(self._key).want()
+        revision = None
+        while not self._held.is_set():
+            with suppress(StorageFailed, NotConnected):
+                entry = await self._bucket.get(self._key)
+                if entry is not None:
+                    holder = decode(entry.value).holder
+                    # Only a living holder renews its lease.
+                    if revision not in (None, entry.revision) and holder != self._leases.me:
+                        return holder
+                    revision = entry.revision
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_S):
+                    await self._held.wait()
+        return None
+
+    async def held(self) -> int:
+        """Wait for the lease, and return its fencing token."""
+        self._leases.lease(self._key).want()
+        await self._held.wait()
+        return self.token
+
+    async def end(self) -> None:
+        """Release the lease, so that the next coordinator can take over."""
+        await self._leases.close()

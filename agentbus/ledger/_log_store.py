@@ -1,0 +1,213 @@
+"""The storage interface of a log, and `InBucket`, which implements it on a key-value bucket.
+
+A store holds files by path, and a journal of the records that are not yet in a tile. Data is durable when `write` or
+`append` has returned. A file exists completely or not at all, and only the end of a journal can be incomplete.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from .._subjects import check_name
+from ..errors import Conflict, LedgerInvalid, NotConnected
+from ..storage import Bucket
+from ..transports._interface import Transport
+from ..transports._stream_specs import ONE, default
+from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
+
+Batch = tuple[int, list[bytes]]
+"""The index of the first record of a batch, and the batch's records."""
+
+JOURNAL = "journal/"
+CHECKPOINT = "checkpoint"
+"""The path of a log's newest checkpoint."""
+WITNESSED = "witnessed"
+"""The path of the newest checkpoint with enough cosignatures."""
+
+MAX_BYTES = default(1 << 30)
+"""The default size of a log's bucket."""
+_AT_ONCE = 256
+"""The number of files in one commit of a bucket."""
+
+
+class Files(Protocol):
+    """Storage for whole files, which are addressed by path."""
+
+    async def open(self, transport: Transport, realm: str) -> None:
+        """Open the store with the agent's transport and realm. Raises `LedgerInvalid` if there is another writer."""
+        ...
+
+    async def close(self) -> None:
+        """Close the store."""
+        ...
+
+    async def read(self, path: str) -> bytes | None:
+        """The file's content; None if it is missing."""
+        ...
+
+    async def write(self, files: Sequence[File]) -> None:
+        """Writes or replaces files, one after the other; each is durable before the next. Raises `StorageFailed`."""
+        ...
+
+
+class LogStore(Files, Protocol):
+    """Storage for the files and the journal of a log.
+
+    Attributes:
+        max_entry: The maximum size of a record in bytes. It is known after `open`.
+        torn: The size of an interrupted write that was truncated from the journal when it was read.
+    """
+
+    max_entry: int
+
+    @property
+    def torn(self) -> int: ...
+
+    async def put(self, files: Sequence[File]) -> None:
+        """Writes or replaces files. They are durable after `settle` has returned. Raises `StorageFailed`."""
+        ...
+
+    async def settle(self) -> None:
+        """Wait until all files from `put` are durable. After `StorageFailed`, the caller must put all of them again."""
+        ...
+
+    async def remove(self, paths: Iterable[str]) -> None:
+        """Deletes files. Missing ones are ignored."""
+        ...
+
+    async def partials(self) -> list[str]:
+        """The paths of all partial tiles and bundles."""
+        ...
+
+    async def append(self, first: int, entries: Sequence[bytes]) -> None:
+        """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
+        ...
+
+    async def journal(self) -> list[Batch]:
+        """Return the journal's batches in order, and truncate an incomplete end. Other damage raises
+        `LedgerInvalid`."""
+        ...
+
+    async def turn_journal(self) -> None:
+        """Start a new segment between two calls of `append`, so that earlier records can be dropped separately."""
+        ...
+
+    async def drop_journal(self, before: int) -> None:
+        """Drops the records that were appended before `turn_journal` was called at this size."""
+        ...
+
+
+class InBucket:
+    """Stores a log in a key-value bucket of the transport, which is JetStream on NATS.
+
+    A second writer fails at its first record, because each record is created once under its number.
+
+    Args:
+        name: The bucket's name.
+        under: The first token of all keys, so that several logs can share a bucket. In a realm with identities, agents
+            may write only under their own names, so use the name of the agent that keeps the log.
+        replicas: The number of replicas in a cluster, from 1 to 5.
+        max_bytes: The largest size of the bucket; -1 for no limit.
+    """
+
+    torn = 0
+    """The broker stores a value whole or not at all."""
+
+    def __init__(self, name: str, *, under: str = "", replicas: int = ONE, max_bytes: int = MAX_BYTES) -> None:
+        self.max_entry = MAX_ENTRY
+        self._name = name
+        self._under = f"{check_name(under, 'token of keys')}." if under else ""
+        self._replicas = replicas
+        self._max_bytes = max_bytes
+        self._opened: Bucket | None = None
+
+    async def open(self, transport: Transport, realm: str) -> None:
+        """See `Files`."""
+        self._opened = await Bucket.open(
+            transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes
+        )
+        self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # A full bundle must fit into one value.
+
+    async def close(self) -> None:
+        """See `Files`."""
+        self._opened = None
+
+    @property
+    def _bucket(self) -> Bucket:
+        if self._opened is None:
+            raise NotConnected(f"the bucket {self._name!r} is not open: host the agent that uses it")
+        return self._opened
+
+    async def read(self, path: str) -> bytes | None:
+        """See `Files`."""
+        entry = await self._bucket.get(self._under + path)
+        return None if entry is None else entry.value
+
+    async def write(self, files: Sequence[File]) -> None:
+        """See `Files`."""
+        for path, content in files:
+            await self._bucket.put(self._under + path, content)
+
+    async def put(self, files: Sequence[File]) -> None:
+        """See `LogStore`."""
+        await self.write(files)
+
+    async def settle(self) -> None:
+        """Do nothing, because `put` already makes each file durable."""
+
+    async def remove(self, paths: Iterable[str]) -> None:
+        """See `LogStore`."""
+        for path in paths:
+            await self._bucket.purge(self._under + path)
+
+    async def partials(self) -> list[str]:
+        """See `LogStore`."""
+        found = await self._bucket.keys(f"{self._under}*.*")  # Only the path of a partial tile contains a dot.
+        return [key.removeprefix(self._under) for key in found]
+
+    async def append(self, first: int, entries: Sequence[bytes]) -> None:
+        """See `LogStore`."""
+        room = self._bucket.max_value
+        batch: list[bytes] = []
+        length, begin = 0, first
+        for entry in entries:
+            if batch and length + len(entry) + 2 > room:
+                await self._create(begin, batch)
+                begin, batch, length = begin + len(batch), [], 0
+            batch.append(entry)
+            length += len(entry) + 2
+        await self._create(begin, batch)
+
+    async def _create(self, first: int, entries: list[bytes]) -> None:
+        if not entries:
+            return
+        content = encode_bundle(entries)
+        path = f"{JOURNAL}{first:020}"
+        try:
+            await self._bucket.create(self._under + path, content)
+        except Conflict:
+            if await self.read(path) != content:  # Equal content comes from an earlier attempt of this call.
+                raise LedgerInvalid(
+                    f"record {first} is there already: somebody else writes this log", index=first
+                ) from None
+
+    async def journal(self) -> list[Batch]:
+        """See `LogStore`."""
+        batches: list[Batch] = []
+        start = self._under + JOURNAL
+        for entry in await self._bucket.entries(f"{self._under}*"):
+            if entry.key.startswith(start):
+                batches.append((int(entry.key.removeprefix(start)), decode_bundle(entry.value)))
+        return sorted(batches)
+
+    async def turn_journal(self) -> None:
+        """See `LogStore`."""
+
+    async def drop_journal(self, before: int) -> None:
+        """See `LogStore`."""
+        start = self._under + JOURNAL
+        end = f"{start}{before:020}"
+        for key in await self._bucket.keys(f"{self._under}*"):
+            if key.startswith(start) and key < end:
+                await self._bucket.purge(key)

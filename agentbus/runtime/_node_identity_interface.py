@@ -1,0 +1,70 @@
+"""The protocol that a node requires of its identity. `agentbus.security.Identity` implements it."""
+
+from __future__ import annotations
+
+from os import PathLike, fspath
+from typing import Protocol, cast
+
+from ..agents._request_and_gather import Speaker
+from ..errors import ConfigurationError
+from ..peers import Electorate
+from ..transports._interface import FrameGuard, Transport
+
+
+class NodeIdentity(Protocol):
+    """The identity of a node, which also provides the node's connection."""
+
+    @property
+    def node(self) -> str:
+        """The node's name, which the enrolment determines."""
+        ...
+
+    @property
+    def realm(self) -> str:
+        """The realm in which the identity is enrolled."""
+        ...
+
+    @property
+    def hears_all(self) -> bool:
+        """Whether the identity may subscribe to requests that are sent to all agents."""
+        ...
+
+    @property
+    def guard(self) -> FrameGuard:
+        """Signs the node's frames, and accepts only signed ones."""
+        ...
+
+    @property
+    def electorate(self) -> Electorate:
+        """The voters of the realm, kept up to date while the node runs."""
+        ...
+
+    def connection(self, url: str | None) -> Transport:
+        """Returns a transport that connects as this identity, to `url` or else to the realm's servers."""
+        ...
+
+    def begin(self, speaker: Speaker) -> None:
+        """Called when the node has started. Starts renewing the identity, with requests sent through `speaker`."""
+        ...
+
+    async def end(self) -> None:
+        """Called when the node stops."""
+        ...
+
+
+def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) -> tuple[str, str | None]:
+    """Returns a node's realm and name, taken from its identity if it has one. Raises `ConfigurationError` if the
+    arguments contradict the identity.
+    """
+    if identity is None:
+        return realm or "default", name
+    if isinstance(identity, str | PathLike):
+        file = fspath(cast("str | PathLike[str]", identity))
+        raise ConfigurationError(
+            f"identity={file!r} is the name of a file: write identity=Identity.load({file!r}), where Identity is "
+            "agentbus.security.Identity"
+        )
+    if realm not in (None, identity.realm) or name not in (None, identity.node):
+        who = f"node {identity.node!r} of realm {identity.realm!r}"
+        raise ConfigurationError(f"this identity belongs to {who}. Omit realm= and name=.")
+    return identity.realm, identity.node

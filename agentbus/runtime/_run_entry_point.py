@@ -1,0 +1,167 @@
+"""`run`, which turns agents into a complete program with logging, an event loop, a node and a graceful shutdown."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any
+
+from .. import _upward as upward
+from ..agents._agent import Agent
+from ..collector import short_pauses
+from ..errors import ConfigurationError
+from ..observability import _log_setup as logs
+from ._agent_registry import check_agent
+from ._duplicate_agent_detection import warn_of_duplicates
+from ._node import Node
+from ._node_identity_interface import NodeIdentity
+from ._shutdown_signals import SIGNALS, on_signal
+
+__all__ = ["SIGNALS", "host", "on_best_loop", "run", "until_stopped"]
+
+_STANDARD_ERROR = 2
+"""The highest file descriptor of the standard streams."""
+
+
+def run(
+    *agents: Agent,
+    url: str | None = None,
+    realm: str | None = None,
+    name: str | None = None,
+    identity: NodeIdentity | None = None,
+) -> None:
+    """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop if it is installed.
+
+    It sets up logging unless the program has done so, and logs the name of each agent with a command that calls it.
+    If ``OTEL_EXPORTER_OTLP_ENDPOINT`` is set and the extra ``monitoring`` is installed, it records traces.
+
+    Args:
+        agents: the agents to host.
+        url: as for `Node`.
+        realm: as for `Node`.
+        name: as for `Node`.
+        identity: as for `Node`.
+
+    Raises:
+        AgentStopped: supervision gave up on the last agent.
+        ConfigurationError: an event loop is already running, as in a notebook, or an argument is not an agent.
+    """
+    for agent in agents:
+        check_agent(agent, "run(...)")
+    _check_no_loop()
+    logs.configure()
+
+    async def main() -> None:
+        node = Node(url, realm=realm, name=name, identity=identity, agents=agents)
+        options = f" --url {node.transport.url}" if url else ""
+        if identity is not None:
+            options += " --identity FILE"
+        await host(node, partial(_log_agents, node, options))
+
+    on_best_loop(main())
+
+
+def _log_agents(node: Node, options: str) -> None:
+    """Logs the name of each agent, with the command that calls its first `@rpc`. `options` ends the command."""
+    for name, runner in node.cells.items():
+        if rpcs := runner.behaviors.rpc:
+            command = node.subjects.command(f"call {name} {rpcs[0].name} JSON")
+            node.log.info("agent ready", agent=name, call=command + options)
+        else:
+            node.log.info("agent ready", agent=name)
+
+
+class LoopRuns(ConfigurationError, RuntimeError):
+    """`run` was called inside a running event loop. It is also a `RuntimeError`, as asyncio would raise."""
+
+
+def _check_no_loop() -> None:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return
+    raise LoopRuns(
+        "run() starts an event loop, but one is already running, as in a notebook: write "
+        "`await Node(agents=[...]).start()`"
+    )
+
+
+async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
+    """Starts a node, calls `started`, and runs the node until SIGTERM or SIGINT. A signal also interrupts the start.
+
+    Raises:
+        AgentStopped: as `Node.run`.
+    """
+
+    async def hosting() -> None:
+        _trace_if_configured(node)
+        async with node:
+            with short_pauses():
+                started()
+                looking = asyncio.ensure_future(warn_of_duplicates(node))
+                try:
+                    await node.run()
+                finally:
+                    looking.cancel()
+
+    await until_stopped(hosting(), node.name)
+
+
+def _trace_if_configured(node: Node) -> None:
+    """Adds the middleware for OpenTelemetry if the environment names a collector."""
+    named = os.environ.get("OTEL_EXPORTER_OTLP_ENDPOINT") or os.environ.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+    if named and os.environ.get("OTEL_TRACES_EXPORTER") != "none":
+        try:
+            node.middleware = (upward.spans(), *node.middleware)
+        except ConfigurationError as error:
+            node.log.info("no traces are recorded", why=str(error))
+
+
+async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
+    """Runs `work` until it ends, or until SIGTERM or SIGINT cancels it. Exceptions from `work` are raised.
+
+    Returns:
+        Whether a signal arrived.
+    """
+    loop = asyncio.get_running_loop()
+    task = loop.create_task(work, name=name)
+    told: list[int] = []
+
+    def stop() -> None:
+        told.append(1)
+        if len(told) == 1:  # further signals must not interrupt the stop
+            task.cancel()
+
+    hear_no_more = on_signal(stop)
+    try:
+        await task
+    except asyncio.CancelledError:
+        if not told:
+            raise
+    finally:
+        hear_no_more()
+    return bool(told)
+
+
+def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
+    """Runs a coroutine on uvloop if it is installed, and otherwise on the default asyncio loop."""
+    try:
+        import uvloop
+    except ImportError:
+        asyncio.run(work)
+    else:
+        _open_standard_files()
+        uvloop.run(work)
+
+
+def _open_standard_files() -> None:
+    """Opens the null device on any closed standard file descriptor.
+
+    Otherwise the event loop would get these descriptors for its own files, and libuv aborts the process when it closes
+    one of them.
+    """
+    while (number := os.open(os.devnull, os.O_RDWR)) <= _STANDARD_ERROR:
+        os.set_inheritable(number, True)
+    os.close(number)

@@ -1,0 +1,488 @@
+"""Sign a node's outgoing frames, and reject incoming frames that are forged, expired or replayed.
+
+A frame costs one signature and one verification, however many messages it holds. An enrolment is verified once, and
+then cached by its bytes.
+
+Design decisions:
+
+* Every frame carries the sender's enrolment, because a node that has just subscribed could not resolve a reference to
+  an earlier frame.
+* The reply subject is signed, and must be in the signer's own inbox. Otherwise an attacker could forward a request and
+  divert its reply.
+* A rejected frame gets no reply, because a reply to a copy would end the original sender's call.
+* The guard numbers frames by sender and subject (see `_replay_protection`). The frame's own sequence number counts all
+  subjects of a node, and a receiver subscribes to only some of them.
+
+docs/guides/encryption.md has the rules for users.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
+
+from .._subjects import check_name
+from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFailed, SubjectError, Unauthorized
+from ..limits import FORGED, INVALID, Watcher
+from ..transports._interface import Job, Opened, Repeated, Transport
+from ._enrolment_codec import decode_enrolment
+from ._enrolment_model import Enrolment
+from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, NodeAttester, verified_enrolment
+from ._graylist_flood_check import GraylistSampler
+from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
+from ._replay_claim_store import ClaimedJob, ClaimStore, PendingDelivery, page_of
+from ._replay_claims import ClaimVerdict
+from ._replay_protection import CAPACITY, ReplayDetector
+from ._signed_frame_format import OVERHEAD, Header, packed, parsed, signable
+
+KNOWN = 4096
+"""The number of verified enrolments in the cache."""
+STREAMS = 65536
+"""The number of streams whose last frame number is remembered. An evicted stream continues above all evicted
+numbers."""
+SHORT = 128
+"""A subject with more characters is stored as a hash, to save memory."""
+MICRO = 1_000_000
+
+
+@dataclass(slots=True)
+class GuardCounters:
+    """Counts of the frames that a guard has signed, accepted and refused.
+
+    Attributes:
+        sealed, opened: Signed frames, and accepted frames.
+        forged: Frames that were malformed, altered, moved to another subject, or not signed by the key that they name.
+        strangers: Frames whose key has no valid enrolment, or is not enrolled for the sender's name.
+        stale: Frames that were issued too long ago, or in the future.
+        replayed: Live frames that had arrived before, or were issued before this node started.
+        skipped, late: Live frames that were missing when a later frame of their stream arrived, and those that arrived
+            afterwards. ``skipped - late`` frames are lost or still in transit.
+        again: Durable frames that were redelivered and accepted.
+        copies: Durable frames that had been completed before, or that somebody stored a second time.
+        forgotten: Durable frames of streams that are no longer remembered. They are copies, or were overtaken by about
+            ten thousand other streams of their key.
+        ignored: Frames of keys that the node's watcher ignores.
+    """
+
+    sealed: int = 0
+    opened: int = 0
+    forged: int = 0
+    strangers: int = 0
+    stale: int = 0
+    replayed: int = 0
+    skipped: int = 0
+    late: int = 0
+    again: int = 0
+    copies: int = 0
+    forgotten: int = 0
+    ignored: int = 0
+
+    @property
+    def refused(self) -> int:
+        """The total number of refused frames."""
+        durable = self.copies + self.forgotten
+        return self.forged + self.strangers + self.stale + self.replayed + durable + self.ignored
+
+
+class _VerifiedEnrolment:
+    """A cached enrolment, with the inbox and the sender names that it allows."""
+
+    __slots__ = ("enrolment", "inbox", "names", "until_us")
+
+    def __init__(self, enrolment: Enrolment, until_us: int | None = None) -> None:
+        self.enrolment = enrolment
+        self.until_us = until_us  # The time at which its issuer was replaced.
+        self.inbox = f"{enrolment.realm}.in.{enrolment.node}."
+        self.names: set[str] = set()
+
+    def speaks_as(self, name: str) -> bool:
+        """Return whether the node may send under this name."""
+        if name in self.names:
+            return True
+        try:
+            if not self.enrolment.hosts(check_name(name)):
+                return False
+        except SubjectError:
+            return False
+        if len(self.names) < KNOWN:
+            self.names.add(name)
+        return True
+
+    def holds_at(self, when_us: int) -> bool:
+        """Return whether the enrolment is valid at this time."""
+        enrolment = self.enrolment
+        if self.until_us is not None and when_us >= self.until_us:
+            return False
+        return enrolment.issued_s - SKEW_S <= when_us / MICRO < enrolment.expires_s
+
+
+class Guard:
+    """Signs and verifies the frames of one node. Use it as ``Node(..., name=..., guard=Guard(...))``.
+
+    It implements `FrameGuard`.
+
+    Args:
+        pair: The node's key pair.
+        enrolment: The node's signed enrolment (`signed_enrolment`), which lists the names that the node may use.
+        issuers: The public keys of the realm's issuers, each with the role that it issues.
+        realm: The realm's name.
+        former: Replaced issuers. Durable frames that were signed before the replacement are accepted.
+        window_s: Seconds for which a live frame is valid.
+        skew_s: Seconds by which clocks may differ.
+        durable_s: Seconds for which a durable frame is valid. It must exceed the retention time of the realm's log.
+        capacity: The number of live streams that replay protection remembers.
+        replicas: The number of replicas, in a cluster, of the claims on durable events.
+        clock: Returns seconds since 1970. The default is the node's clock.
+
+    Attributes:
+        counters: Counts of signed, accepted and refused frames.
+        watcher: The agent that watches senders. See `FrameGuard`.
+
+    Raises:
+        Unauthorized: The enrolment is not valid, or is for another key.
+        ConfigurationError: A duration is out of range.
+    """
+
+    def __init__(
+        self,
+        pair: KeyPair,
+        enrolment: bytes,
+        issuers: Issuers,
+        realm: str,
+        *,
+        former: FormerIssuers | None = None,
+        window_s: float = 30.0,
+        skew_s: float = 2.0,
+        durable_s: float = 30 * 86400.0,
+        capacity: int = CAPACITY,
+        replicas: int = 1,
+        clock: Callable[[], float] | None = None,
+    ) -> None:
+        for name, seconds in (("window_s", window_s), ("skew_s", skew_s), ("durable_s", durable_s)):
+            if not 0 < seconds < 1e9:
+                raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
+        self.counters = GuardCounters()
+        self.watcher: Watcher | None = None
+        self._issuers = dict(issuers)
+        self._former = dict(former or {})
+        self._realm = realm
+        self._window_us = int(window_s * MICRO)
+        self._skew_us = int(skew_s * MICRO)
+        self._durable_us = int(durable_s * MICRO)
+        self._capacity = capacity
+        self._replicas = replicas
+        self._clock = clock
+        self._now_us = _microseconds(clock or time.time)
+        self._pair, self._enrolment, self._own = self._believed(pair, enrolment, self._issuers)
+        self._known: OrderedDict[bytes, _VerifiedEnrolment] = OrderedDict()
+        self._isolated = GraylistSampler()
+        self._begun = 0
+        self._restart(0)
+
+    def renew(
+        self,
+        enrolment: bytes,
+        pair: KeyPair | None = None,
+        issuers: Issuers | None = None,
+        former: FormerIssuers | None = None,
+    ) -> None:
+        """Switch to a new enrolment, and also to a new key, issuers and former issuers if they are given.
+
+        Other nodes accept frames with the old enrolment until it expires. Raises `Unauthorized` if the new enrolment is
+        not for this node.
+        """
+        known_issuers = self._issuers if issuers is None else dict(issuers)
+        pair, enrolment, own = self._believed(pair or self._pair, enrolment, known_issuers)
+        if own.enrolment.node != self._own.enrolment.node:
+            raise Unauthorized(f"the enrolment is for node {own.enrolment.node!r}, not {self._own.enrolment.node!r}")
+        self._pair, self._enrolment, self._own = pair, enrolment, own
+        self._issuers = known_issuers
+        if former is not None:
+            self._former = dict(former)
+        for signed, known in list(self._known.items()):
+            if known_issuers.get(known.enrolment.issuer) != known.enrolment.role:
+                del self._known[signed]  # Its issuer is no longer trusted.
+
+    @property
+    def enrolment(self) -> Enrolment:
+        """The node's current enrolment."""
+        return self._own.enrolment
+
+    @property
+    def attester(self) -> NodeAttester:
+        """The object that signs provenance statements as this node."""
+        return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
+
+    @property
+    def overhead(self) -> int:
+        """The maximum number of bytes that signing adds to a frame."""
+        return OVERHEAD + 2
+
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
+
+    def begin(self, transport: Transport, *, realm: str, node: str, clock_us: Callable[[], int]) -> None:
+        """Start the guard when its node starts. Frames that were issued earlier are refused.
+
+        Raises `ConfigurationError` if the identity belongs to another node.
+        """
+        own = self._own.enrolment
+        if (realm, node) != (self._realm, own.node):
+            raise ConfigurationError(
+                f"the identity is for node {own.node!r} in realm {self._realm!r}, not for {node!r} in {realm!r}: "
+                f"write Node(realm={self._realm!r}, name={own.node!r}, ...)"
+            )
+        if self._clock is None:
+            self._now_us = clock_us
+        boot_us = self._now_us()
+        self.end()
+        self._restart(boot_us)
+        age_s = (self._durable_us + 2 * self._skew_us) / MICRO + 3600.0
+        writer = f"{node}:{boot_us:x}:{self._begun}"
+        self._positions = ClaimStore(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
+
+    def end(self) -> None:
+        """Stop the guard when its node has stopped. A second call does nothing."""
+        if self._positions is not None:
+            self._positions.close()
+
+    def vouch(self, name: str) -> None:
+        """Raise `Unauthorized` if the node may not send under this name now."""
+        own = self._own
+        if not own.speaks_as(name):
+            names = ", ".join(own.enrolment.names) or "no agents"
+            raise Unauthorized(
+                f"node {own.enrolment.node!r} may not speak as {name!r}: it is enrolled for {names}. "
+                "Enroll it for this name too."
+            )
+        now_us = self._now_us()
+        if not own.holds_at(now_us):
+            node, early_s = own.enrolment.node, own.enrolment.issued_s - now_us / 1e6
+            if early_s > 0:
+                when = f"{early_s:.0f} s later than this machine's clock shows"
+                raise Unauthorized(f"node {node!r}: it was enrolled {when}: set the clock")
+            raise Unauthorized(f"node {node!r}: its own enrolment has expired. Run agentbus identity enroll again.")
+
+    def _restart(self, boot_us: int) -> None:
+        self._begun += 1
+        self._replays = ReplayDetector(boot_us, capacity=self._capacity)
+        self._numbers: OrderedDict[tuple[str, int, str], int] = OrderedDict()
+        self._floor = 0
+        self._positions: ClaimStore | None = None
+
+    def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, _VerifiedEnrolment]:
+        """Verify this node's own enrolment as other nodes would."""
+        enrolment = verified_enrolment(signed, issuers, self._realm, _valid_s(signed))
+        if enrolment.key != pair.key:
+            raise Unauthorized(f"node {enrolment.node!r}: its enrolment is for another key")
+        return pair, signed, _VerifiedEnrolment(enrolment)
+
+    # -- outgoing frames -----------------------------------------------------------------------------------------------
+
+    def seal(self, body: bytes, *, subject: str, reply: str, source: str, epoch: int, durable: bool) -> bytes:
+        """See `FrameGuard.seal`."""
+        self.vouch(source)
+        issued_us = self._now_us()
+        number, begins = self._next(source, epoch, subject)
+        expires_us = issued_us + (self._durable_us if durable else self._window_us)
+        header = Header(source, epoch, number, issued_us, expires_us, durable, begins, self._enrolment)
+        head = packed(header)
+        self.counters.sealed += 1
+        return b"".join((self._pair.sign(signable(subject, reply, head, body)), head, body))
+
+    def _next(self, source: str, epoch: int, subject: str) -> tuple[int, bool]:
+        """Return the next frame number of a stream, and whether the stream had been evicted."""
+        numbers, stream = self._numbers, (source, epoch, subject)
+        last = numbers.get(stream)
+        if last is None:
+            if len(numbers) >= STREAMS:
+                self._floor = max(self._floor, numbers.popitem(last=False)[1])
+            number = numbers[stream] = self._floor + 1
+            return number, self._floor > 0
+        number = numbers[stream] = last + 1
+        numbers.move_to_end(stream)
+        return number, False
+
+    # -- incoming frames -----------------------------------------------------------------------------------------------
+
+    def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
+        """See `FrameGuard.open`."""
+        counters = self.counters
+
+        # Step 1: parse the header. It is not authenticated until step 4, so its faults do not count against the sender
+        # that it names.
+        try:
+            header, start = parsed(sealed)
+            if header.durable != durable:
+                raise Unauthorized("a live frame arrived as a durable event, or a durable frame arrived as a live one")
+        except Unauthorized:
+            counters.forged += 1
+            raise
+
+        # Step 2: make the cheap checks. An enrolment is verified once and then cached.
+        self._in_time(header)
+        known = self._speaker(header)
+        enrolment = known.enrolment
+
+        # Step 3: drop frames of graylisted senders before the expensive check, so that a flood costs little. A few live
+        # frames are sampled, to detect the end of the flood.
+        watcher = self.watcher
+        ignored = watcher is not None and watcher.ignores(enrolment.key)
+        if ignored:
+            counters.ignored += 1
+            if durable or not self._isolated.due(enrolment.key, self._now_us()):
+                raise NotYetTrusted(f"a frame in the name of {header.source!r}: its key is graylisted")
+
+        # Step 4: verify the signature.
+        try:
+            signed = signable(subject, reply, sealed[SIGNATURE_BYTES:start], memoryview(sealed)[start:])
+        except Unauthorized:
+            counters.forged += 1
+            raise
+        if not verified(enrolment.key, signed, sealed[:SIGNATURE_BYTES]):
+            raise self._forged(enrolment.key, subject, header.source, ignored=ignored)
+
+        # Step 5: the reply must go to the signer's own inbox. From here on, every fault counts against the signer.
+        if reply and not reply.startswith(known.inbox):
+            counters.strangers += 1
+            if watcher is not None:
+                watcher.saw(enrolment.key, INVALID)
+            raise Unauthorized(f"{header.source!r} asks for a reply to {reply[:80]!r}, which is not in its own inbox")
+
+        # Step 6: check for a replay. This comes last because it marks the frame's number as received, and a refused
+        # frame must not block the genuine frame with that number. `claim` makes this check for durable frames.
+        if durable:
+            skipped, late = 0, False
+        else:
+            topic = subject if len(subject) <= SHORT else sha256(subject.encode()).hexdigest()
+            stream = (ear, header.epoch, header.source, topic)
+            heard = self._replays.judge(enrolment.key, stream, header.number, header.issued_us, begins=header.begins)
+            if heard.refusal:
+                counters.replayed += 1
+                raise Unauthorized(f"a frame of {header.source!r} on {subject!r} is a replay: {heard.refusal}")
+            counters.skipped += heard.skipped
+            counters.late += heard.late
+            _, skipped, late = heard
+        who = (header.source, header.epoch, header.number)
+        signer = (enrolment.key, known.speaks_as, header.issued_us, enrolment.role)
+        if ignored:
+            stream = (enrolment.key, header.epoch, header.source, subject)
+            return sealed[start:], Opened(
+                *who, skipped, late, *signer, self._isolated.since(stream, header.number, header.issued_us)
+            )
+        counters.opened += 1
+        return sealed[start:], Opened(*who, skipped, late, *signer)
+
+    def _forged(self, key: bytes, subject: str, source: str, *, ignored: bool) -> Unauthorized:
+        """Count a frame whose signature does not match the key that it names, and return the error."""
+        self.counters.forged += 1
+        if self.watcher is not None:
+            self.watcher.saw(key, FORGED)
+        if ignored:
+            self._isolated.forged(key)
+        return Unauthorized(
+            f"a frame on {subject!r} in the name of {source!r} was not signed by it, or has been altered"
+        )
+
+    def _in_time(self, header: Header) -> None:
+        now_us, issued_us = self._now_us(), header.issued_us
+        good_us = self._durable_us if header.durable else self._window_us
+        late_us = now_us - self._skew_us - min(header.expires_us, issued_us + good_us)
+        early_us = issued_us - self._skew_us - now_us
+        if late_us > 0 or early_us > 0:
+            self.counters.stale += 1
+            apart = f"{late_us / MICRO:.3f} s too late" if late_us > 0 else f"{early_us / MICRO:.3f} s too early"
+            refusal = Unauthorized if late_us > 0 else NotYetTrusted
+            raise refusal(f"a frame in the name of {header.source!r} came {apart}. Check the clocks of both nodes.")
+
+    def _speaker(self, header: Header) -> _VerifiedEnrolment:
+        """Return the frame's enrolment. Raises `Unauthorized` if it is invalid, or does not allow the sender's name.
+
+        A durable frame is checked at its time of issue, because it may be read long after the enrolment has expired.
+        """
+        when_us = header.issued_us if header.durable else self._now_us()
+        known = self._known.get(header.enrolment)
+        try:
+            if known is None:
+                known = self._verified(header, when_us)
+                if len(self._known) >= KNOWN:
+                    self._known.popitem(last=False)
+                self._known[header.enrolment] = known
+            node = known.enrolment.node
+            if known.until_us is not None and not header.durable:
+                raise Unauthorized(f"node {node!r}: its enrolment is by an issuer that was replaced")
+            if not known.holds_at(when_us):
+                raise Unauthorized(f"node {node!r}: its enrolment has expired. The node must renew it.")
+            if not known.speaks_as(header.source):
+                raise Unauthorized(f"node {node!r} may not speak as {header.source!r}")
+        except Unauthorized:
+            self.counters.strangers += 1
+            raise
+        return known
+
+    def _verified(self, header: Header, when_us: int) -> _VerifiedEnrolment:
+        """Verify an enrolment that is not in the cache. Raises `Unauthorized`."""
+        issuers: Issuers = self._issuers
+        # A durable frame may have been signed when the realm had other issuers.
+        if header.durable and self._former:
+            before = {key: role for key, (role, until_s) in self._former.items() if when_us < until_s * MICRO}
+            issuers = {**before, **issuers}
+        try:
+            enrolment = verified_enrolment(header.enrolment, issuers, self._realm, when_us / MICRO)
+        except NotYetTrusted as error:
+            # The issuer is unknown. This node learns of new issuers when its own enrolment is renewed, so an enrolment
+            # older than its own cannot come from a new issuer. The issuer must have been revoked.
+            if _valid_s(header.enrolment) >= self._own.enrolment.issued_s:
+                raise
+            raise Unauthorized(f"{error}, nor by one that replaced it") from None
+        replaced = enrolment.issuer not in self._issuers
+        return _VerifiedEnrolment(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
+
+    # -- durable frames --------------------------------------------------------------------------------------------
+
+    def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
+        """See `FrameGuard.claim`."""
+        positions, number = self._positions, opened.number
+        assert positions is not None
+        page, stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
+        # Use partials, because closures would create more objects for the garbage collector to scan.
+        done = partial(positions.complete, consumer, page, stream, number, job.sequence)
+        judged = partial(self._judged, consumer, opened.source, job, done, then)
+        positions.judge(consumer, PendingDelivery(page, stream, number, job, opened.issued_us, judged))
+
+    def _judged(
+        self,
+        consumer: str,
+        source: str,
+        job: Job,
+        done: Callable[[], None],
+        then: Callable[[Job, AgentBusError | None], None],
+        verdict: ClaimVerdict | AgentBusError,
+    ) -> None:
+        """Pass the verdict on a delivery to `then`. Calling `done` completes the delivery's claim."""
+        if verdict is ClaimVerdict.FIRST or verdict is ClaimVerdict.AGAIN:
+            self.counters.again += verdict is ClaimVerdict.AGAIN
+            then(ClaimedJob(job, done), None)
+        elif isinstance(verdict, AgentBusError):
+            then(job, verdict)
+        elif verdict is ClaimVerdict.FULL:
+            then(job, StorageFailed(f"{consumer}: {verdict.value}"))
+        else:
+            if verdict is ClaimVerdict.FORGOTTEN:
+                self.counters.forgotten += 1
+            else:
+                self.counters.copies += 1
+            refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
+            then(job, refusal(f"a durable frame of {source!r} on {job.subject!r}: {verdict.value}"))
+
+
+def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:
+    return lambda: int(clock() * MICRO)
+
+
+def _valid_s(signed: bytes) -> float:
+    """Return a time at which the unverified enrolment claims to be valid."""
+    return float(decode_enrolment(signed[SIGNATURE_BYTES:]).issued_s)

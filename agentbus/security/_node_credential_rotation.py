@@ -1,0 +1,272 @@
+"""Connect a node with its credentials, and replace the credentials without losing the connection.
+
+Use it as ``Node(identity=Identity.load("courier.id"), agents=[...])``. The credentials may change while the node runs,
+because `Renewal` requests new ones or `agentbus identity enroll` rewrites the file. Each new connection uses the newest
+credentials.
+
+If no enroller renews an enrolment in time, the broker refuses the node. The node then connects with its `Reentry`
+credentials, which only allow it to ask for a new enrolment.
+
+The secret key never leaves the `KeyPair`, and every connection uses TLS. An expired identity raises a typed error that
+says what to do.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Self
+
+from ..agents._request_and_gather import Speaker
+from ..errors import AgentBusError, ConfigurationError, Unauthorized
+from ..runtime._node import Node
+from ..transports.nats._transport import Endpoint, NatsTransport
+from ._credentials import Credentials, trusting
+from ._enrolment_renewal import Renewal, RenewalConfig, renewed
+from ._enrolment_signatures import Issuers
+from ._frame_signing_guard import Guard
+from .electorate import Electorate
+from .electorate._voter_set_follower import VoterSetFollower
+from .sealing._group_encryption import unsealed_key
+
+MAKERS = ("enroller", "operator")
+"""The roles that may create streams."""
+ANSWERERS = ("agent", "operator")
+"""The roles that may subscribe to the requests for all agents."""
+FOLLOWERS = ("agent", "operator")
+"""The roles that may follow the realm's voter sets. The others know only the one that came with their enrolment."""
+
+
+class Identity:
+    """The identity of one node: its credentials, their renewal, and the guard that signs its frames.
+
+    Args:
+        credentials: The initial credentials.
+        path: The file in which to store renewed credentials. With None, they are not stored.
+        renewal: When to renew the credentials. With None, they are never renewed.
+        clock: Returns seconds since 1970.
+        wire: Creates the transport from the arguments of `NatsTransport`. It can be a subclass, for example.
+
+    Attributes:
+        credentials: The newest credentials.
+        guard: Signs the node's frames, and accepts only signed frames.
+        electorate: The identities that have a vote in the realm's newest voter set. It is empty until a set is known.
+        renewals: How often this object has renewed its credentials.
+    """
+
+    def __init__(
+        self,
+        credentials: Credentials,
+        *,
+        path: Path | None = None,
+        renewal: RenewalConfig | None = None,
+        clock: Callable[[], float] = time.time,
+        wire: Callable[..., NatsTransport] = NatsTransport,
+    ) -> None:
+        self.credentials = credentials
+        realm = credentials.realm
+        self.guard = Guard(
+            credentials.pair,
+            credentials.enrolment,
+            realm.issuers,
+            realm.realm,
+            former=realm.former_issuers,
+            clock=clock,
+        )
+        self.electorate = Electorate(self.realm, lambda: self.credentials.realm.keys_of("enroller"))
+        self._following = VoterSetFollower(self.electorate, self.realm, self.node)
+        self._following.take(credentials.epoch_set)
+        self.renewals = 0
+        self._path = path
+        self._seen: tuple[int, int] | None = None
+        self._clock = clock
+        self._wire = wire
+        self._transport: NatsTransport | None = None
+        self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
+        self._valid_s = renewal.valid_s if renewal is not None else 0
+
+    @classmethod
+    def load(
+        cls,
+        path: Path | str,
+        *,
+        renewal: RenewalConfig | None = None,
+        clock: Callable[[], float] = time.time,
+        wire: Callable[..., NatsTransport] = NatsTransport,
+    ) -> Self:
+        """Load a file that `agentbus identity enroll` has created. Each renewal rewrites the file.
+
+        Raises:
+            ConfigurationError: The file is missing, other users can read it, or it holds no enrolled identity.
+        """
+        held = Credentials.load(path)
+        return cls(held, path=Path(path), renewal=renewal or RenewalConfig(), clock=clock, wire=wire)
+
+    @property
+    def node(self) -> str:
+        """The node's name."""
+        return self.credentials.enrolled.node
+
+    @property
+    def realm(self) -> str:
+        """The name of the realm in which the node is enrolled."""
+        return self.credentials.realm.realm
+
+    @property
+    def hears_all(self) -> bool:
+        """Whether the node's role may subscribe to the requests for all agents."""
+        return self.credentials.enrolled.role in ANSWERERS
+
+    @property
+    def hears_discovery(self) -> bool:
+        """Whether the node's role may subscribe to discovery queries. An approver's node hosts no agents."""
+        return self.credentials.enrolled.role != "approver"
+
+    def issuers(self) -> Issuers:
+        """Return the realm's current issuers.
+
+        Pass the method itself to code that needs the issuers later, as in ``Approvals(issuers=identity.issuers)``.
+        """
+        return self.credentials.realm.issuers
+
+    def connection(self, url: str | None = None) -> NatsTransport:
+        """Create a transport that connects with this identity.
+
+        Args:
+            url: A URL to use instead of the realm's own URLs.
+
+        Raises:
+            ConfigurationError: The URL is not a NATS URL.
+        """
+        role = self.credentials.enrolled.role
+        self._transport = self._wire(
+            url or self.credentials.realm.url,
+            name=self.node,
+            tls=trusting(self.credentials.realm),
+            inbox_prefix=f"{self.realm}.in.{self.node}.own",
+            resolve=lambda: self._endpoint(url),
+            restricted=True,
+            makes_streams=role in MAKERS,
+        )
+        return self._transport
+
+    async def take(self, credentials: Credentials, *, timeout_s: float = 5.0) -> None:
+        """Store new credentials, and connect with them before the old connection is closed.
+
+        Raises:
+            ConfigurationError: The credentials belong to another node, or cannot be stored.
+            NotConnected, Unauthorized: Connecting with the new credentials failed. The current connection stays open.
+        """
+        if credentials.enrolled.node != self.node or credentials.realm.realm != self.realm:
+            raise ConfigurationError(f"the credentials are not for node {self.node!r} of realm {self.realm!r}")
+        self._keep(credentials)
+        if self._transport is not None:
+            await self._transport.renew(timeout_s=timeout_s)
+
+    def _keep(self, credentials: Credentials) -> None:
+        self._go_on(credentials)
+        self.renewals += 1
+        if self._path is not None:
+            replace(credentials, epoch_set=self.electorate.signed).save(self._path)
+            self._seen = _stamp(self._path)
+
+    def found(self) -> Credentials | None:
+        """Return the credentials in the file if another program has replaced them, and otherwise None.
+
+        `agentbus identity rotate` and `agentbus realm rotate` replace credentials, for example.
+        """
+        held = self.credentials
+        if self._path is None or (stamp := _stamp(self._path)) == self._seen:
+            return None
+        self._seen = stamp
+        try:
+            kept = Credentials.load(self._path)
+        except ConfigurationError:
+            return None
+        told, now = kept.enrolled, held.enrolled
+        if (told.node, told.realm) != (now.node, now.realm) or told.expires_s <= self._clock():
+            return None
+        newer = (told.issued_s, kept.realm.issued_s) >= (now.issued_s, held.realm.issued_s)
+        return kept if newer and (kept.enrolment, kept.realm) != (held.enrolment, held.realm) else None
+
+    def _go_on(self, credentials: Credentials) -> None:
+        """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
+        realm = credentials.realm
+        self.guard.renew(credentials.enrolment, credentials.pair, realm.issuers, realm.former_issuers)
+        self.credentials = credentials
+        self._following.take(credentials.epoch_set)
+
+    async def come_back(self) -> Credentials:
+        """Get a new enrolment after the old one has expired, and return the credentials.
+
+        Raises:
+            Unauthorized, Refused: It is too late for a renewal.
+            NotConnected, NoResponders, DeadlineExceeded: No enroller answers.
+        """
+        held = self.credentials
+        asking = held.asking
+        if asking is None or asking.enrolled.expires_s <= self._clock():
+            raise self._expired()
+        async with Node(identity=Identity(asking, clock=self._clock, wire=self._wire)) as node:
+            return await renewed(node, held, self._clock(), valid_s=self._valid_s)
+
+    def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
+        """Decrypt a content key that was encrypted for a group.
+
+        Returns None if this key pair was not a member at that time. Raises `Unauthorized` if the data was altered.
+        """
+        return unsealed_key(sealed, group=group, pair=self.credentials.pair)
+
+    def _expired(self, remedy: str = ". Run agentbus identity enroll again.") -> Unauthorized:
+        return Unauthorized(f"the identity of node {self.node!r} has expired{remedy}")
+
+    def begin(self, speaker: Speaker) -> None:
+        """Start renewing the credentials and following the voter sets."""
+        if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
+            self._following.begin(self._transport)
+        if self._renewal is not None:
+            self._renewal.begin(speaker)
+
+    async def end(self) -> None:
+        """Stop renewing the credentials and following the voter sets."""
+        await self._following.end()
+        if self._renewal is not None:
+            await self._renewal.end()
+
+    async def _endpoint(self, url: str | None) -> Endpoint:
+        """Return the server and credentials for the next connection.
+
+        Raises `Unauthorized` if the credentials have expired, or `ConfigurationError`.
+        """
+        if (kept := self.found()) is not None:
+            self._go_on(kept)
+        held = self.credentials
+        if held.enrolled.expires_s <= self._clock():
+            asking = held.asking
+            if self._renewal is None or asking is None or asking.enrolled.expires_s <= self._clock():
+                raise self._expired()
+            if self._renewal.running:  # The renewal task will get new credentials.
+                raise self._expired(", and no enroller has renewed it yet. The node keeps trying.")
+            try:
+                held = await self.come_back()
+            except AgentBusError as error:
+                raise self._expired(f", and could not be renewed: {error}") from None
+            self._keep(held)
+        return Endpoint(
+            url=url or held.realm.url,
+            jwt=held.jwt,
+            sign=held.pair.sign,
+            tls=trusting(held.realm),
+            tls_first=held.realm.tls_first,
+        )
+
+
+def _stamp(path: Path) -> tuple[int, int] | None:
+    """Return a value that changes whenever the file is replaced."""
+    try:
+        told = path.stat()
+    except OSError:
+        return None
+    return told.st_mtime_ns, told.st_ino

@@ -1,0 +1,284 @@
+"""Persist pending approvals, and recover them with their answers after a restart.
+
+An answer that arrives while no requester is waiting is stored, and counts for one call. The node that uses it first
+removes it by compare-and-set. The answer is verified again, because the storage is not trusted.
+
+A restarted process may have a different node name. An `Approvals` agent therefore also takes over the calls of any node
+whose agent no longer responds. If several agents try this, compare-and-set picks one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from hashlib import sha256
+
+from ...agents._handler_context import Context
+from ...approvals import Question
+from ...errors import AgentBusError, Conflict, said
+from ...storage import Bucket
+from ...transports._stream_specs import default
+from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
+from ._machine import PendingApprovals
+from ._model import Answered, Asked, Call, Decided
+from ._pending_call_conversion import facts, is_about
+
+BUCKET = "checkpoints"
+BUCKET_BYTES = default(256 << 20)
+PLACE = "calls"
+"""The token between the agent's name and the call's digest in a key."""
+TIMEOUT_S = 5.0
+ANSWER_S = 2.0
+"""Seconds within which the `Approvals` agent of a live node must respond."""
+NONE = "-"
+"""An id that matches no call."""
+Read = Callable[[AnswerRequest, Context], Answered]
+"""Verifies an answer. Raises `Unauthorized`."""
+
+
+class ApprovalStore:
+    """Stores pending calls and their answers, so that they survive a restart.
+
+    The calls are in the realm's checkpoint bucket, under the name that all `Approvals` agents share, so that an agent
+    on another node also finds them. Stored data is not trusted, and each answer keeps its signature.
+
+    Args:
+        ctx: The context of the `Approvals` agent.
+        keep_s: Seconds after which a stored call expires.
+
+    Attributes:
+        places: The storage keys of the currently pending calls, by call id.
+        lock: Held while a stored call is submitted or decided.
+    """
+
+    def __init__(self, ctx: Context, keep_s: float) -> None:
+        self.places: dict[str, str] = {}
+        self.lock = asyncio.Lock()
+        self._ctx = ctx
+        self._keep_s = int(keep_s)
+        self._taken: set[str] = set()
+        self._bucket: Bucket | None = None
+
+    def reserve(self, call: str) -> str:
+        """Reserve a storage key for a call until `release`. Equal calls that are pending together get different
+        keys."""
+        digest, number = sha256(call.encode("utf-8", "replace")).hexdigest()[:40], 0
+        while (place := f"{self._ctx.me}.{PLACE}.{digest}.{number}") in self._taken:
+            number += 1
+        self._taken.add(place)
+        return place
+
+    def release(self, place: str) -> None:
+        """Release the key of a call whose requester has stopped waiting."""
+        self._taken.discard(place)
+
+    async def find(self, place: str) -> tuple[KeptCall, int] | None:
+        """Return the call that is stored under a key, with its revision."""
+        try:
+            entry = await (await self._opened()).get(place)
+        except AgentBusError as error:
+            self._warn(error)
+            return None
+        kept = decode_kept(entry.value) if entry is not None else None
+        return (kept, entry.revision) if entry is not None and kept is not None else None
+
+    async def take(self, place: str, revision: int) -> bool:
+        """Remove a call, and return whether it was still stored. Only one of several competing callers gets True."""
+        try:
+            await (await self._opened()).delete(place, revision=revision)
+        except Conflict:
+            return False
+        except AgentBusError as error:
+            self._warn(error)
+            return False
+        return True
+
+    async def keep(self, place: str, kept: KeptCall) -> None:
+        """Store a call. Raises `StorageFailed`, `StorageFull` or `Unauthorized`."""
+        await (await self._opened()).put(place, kept.SerializeToString(), ttl_s=self._keep_s)
+
+    async def try_to_keep(self, place: str, kept: KeptCall) -> bool:
+        """Store a call, and return whether that succeeded. A call that is not stored is lost when the agent stops."""
+        try:
+            await self.keep(place, kept)
+        except AgentBusError as error:
+            self._warn(error)
+            return False
+        return True
+
+    async def remove(self, place: str) -> None:
+        """Delete a call. Raises the same errors as `keep`."""
+        await (await self._opened()).delete(place)
+
+    async def claim(self, place: str, kept: KeptCall, revision: int) -> bool:
+        """Take over a call that another node has stored, and return whether this node was first. Raises as `keep`."""
+        try:
+            await (await self._opened()).update(place, kept.SerializeToString(), revision=revision, ttl_s=self._keep_s)
+        except Conflict:
+            return False
+        return True
+
+    async def all(self) -> list[tuple[str, KeptCall, int]]:
+        """Return the stored calls of all nodes, with their revisions. Raises `StorageFailed` if the bucket is
+        missing."""
+        bucket = Bucket(self._ctx.transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=TIMEOUT_S, new_id=str)
+        entries = await bucket.entries(f"{self._ctx.me}.{PLACE}.>")
+        return [
+            (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
+        ]
+
+    async def _opened(self) -> Bucket:
+        if self._bucket is None:
+            ctx = self._ctx
+            self._bucket = await Bucket.open(
+                ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S
+            )
+        return self._bucket
+
+    def _warn(self, error: AgentBusError) -> None:
+        self._ctx.log.warning(
+            "cannot store a pending approval; it will be lost if this node stops",
+            error=f"{type(error).__name__}: {said(error)}",
+        )
+
+
+class ApprovalRecovery:
+    """Keeps the pending calls of one `Approvals` agent and the stored calls in step.
+
+    Args:
+        ctx: The agent's context.
+        docket: The pending calls.
+        proofs: The signed approvals of the pending calls, by call id.
+        read: Verifies an answer.
+        shelf: The store for calls.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        docket: PendingApprovals,
+        proofs: dict[str, list[AnswerRequest]],
+        read: Read,
+        shelf: ApprovalStore,
+    ) -> None:
+        self.shelf = shelf
+        self._ctx = ctx
+        self._docket = docket
+        self._proofs = proofs
+        self._read = read
+
+    async def find(self, place: str, question: Question) -> Decided | str | None:
+        """Look for an earlier attempt of this call.
+
+        Returns:
+            The decision, which is then used up, if people have decided. The call's id if it is still pending. None if
+                the call is new.
+        """
+        found = await self.shelf.find(place)
+        if found is None:
+            return None
+        kept, revision = found
+        call = self._call(kept)
+        if not is_about(call, question):
+            return None
+        decided = self._replay(PendingApprovals(), replace(call, until_s=float("inf")), kept.answers)
+        if decided is not None:
+            return decided if await self.shelf.take(place, revision) else None
+        if kept.node != self._ctx.node and kept.node not in await self._desks():
+            await self._claim(place, kept, revision)
+        return call.about.id if self._restored(place, kept) else None
+
+    async def restore(self) -> None:
+        """Resubmit the calls that this node stored before it stopped, and the calls of nodes that are gone."""
+        try:
+            found = [each for each in await self.shelf.all() if self._is_open(each[1])]
+            others = {kept.node for _, kept, _ in found} - {self._ctx.node}
+            gone = others - await self._desks() if others else others
+            async with self.shelf.lock:
+                for place, kept, revision in found:
+                    if kept.node in gone:
+                        await self._claim(place, kept, revision)
+                    self._restored(place, kept)
+        except AgentBusError:  # Nothing is stored yet, or the storage is down. The next poll tries again.
+            return
+
+    async def keep(self, place: str, id: str) -> None:  # noqa: A002
+        """Store a pending call, if the storage is available."""
+        call = self._docket.get(id)
+        if call is not None:
+            self.shelf.places[id] = place
+            if not await self.shelf.try_to_keep(place, self._encoded(call, self._proofs.get(id, ()))):
+                self.shelf.places.pop(id, None)
+
+    async def decide(self, call: Call, answers: Sequence[AnswerRequest], *, waited: bool) -> None:
+        """Remove a decided call, or store its answers if no requester is waiting. Raises `StorageFailed`."""
+        place = self.shelf.places.pop(call.about.id, None)
+        if place is None:
+            return
+        if waited:
+            await self.shelf.remove(place)
+        else:
+            await self.shelf.keep(place, self._encoded(call, answers))
+
+    # -- internal ------------------------------------------------------------------------------------------------------
+
+    def _is_open(self, kept: KeptCall) -> bool:
+        """Return whether a stored call is undecided, has not expired, and is not already pending here."""
+        call = self._call(kept)
+        if call.until_s <= self._ctx.now() or self._docket.get(call.about.id) is not None:
+            return False
+        return self._replay(PendingApprovals(), call, kept.answers) is None
+
+    async def _desks(self) -> set[str]:
+        """Return the nodes whose `Approvals` agents respond."""
+        replies = await self._ctx.gather(WaitingRequest(id=NONE), WaitingReply, timeout_s=ANSWER_S)
+        return {reply.message.node for reply in replies}
+
+    async def _claim(self, place: str, kept: KeptCall, revision: int) -> None:
+        """Take over the call of a node that is gone, unless another node was first."""
+        ours = KeptCall()
+        ours.CopyFrom(kept)
+        ours.node = self._ctx.node
+        if await self.shelf.claim(place, ours, revision):
+            self._ctx.log.info(
+                "took over a pending approval from another node", **facts(self._call(ours)), before=kept.node
+            )
+            kept.node = ours.node
+
+    def _restored(self, place: str, kept: KeptCall) -> bool:
+        """Make a stored call pending here if possible, and return whether it is pending."""
+        call = self._call(kept)
+        id = call.about.id  # noqa: A001
+        if self._docket.get(id) is not None:
+            return True
+        if kept.node != self._ctx.node or call.until_s <= self._ctx.now():
+            return False
+        self._replay(self._docket, call, kept.answers)
+        if self._docket.get(id) is None:  # The call was decided, or too many calls are pending.
+            return False
+        self._proofs[id] = list(kept.answers)
+        self.shelf.places[id] = place
+        return True
+
+    def _replay(self, docket: PendingApprovals, call: Call, answers: Sequence[AnswerRequest]) -> Decided | None:
+        """Submit a call to a state machine, followed by the answers that are still valid."""
+        now = self._ctx.now()
+        effects = docket.handle(Asked(call), now)
+        for request in answers if not effects else ():
+            try:
+                effects += docket.handle(_moved(self._read(request, self._ctx), call.about.node), now)
+            except AgentBusError:  # This person is no longer allowed to approve the call.
+                continue
+        return next((effect for effect in effects if isinstance(effect, Decided)), None)
+
+    def _call(self, kept: KeptCall) -> Call:
+        return call_of(kept, self._ctx.realm, self._ctx.now(), int(self._ctx.clock() * 1e6))
+
+    def _encoded(self, call: Call, answers: Sequence[AnswerRequest]) -> KeptCall:
+        return encode_kept(call, answers, self._ctx.now(), int(self._ctx.clock() * 1e6))
+
+
+def _moved(answered: Answered, node: str) -> Answered:
+    """Readdress an answer to the node that has the call now. It was signed for the node that had the call before."""
+    return replace(answered, answer=replace(answered.answer, about=replace(answered.answer.about, node=node)))

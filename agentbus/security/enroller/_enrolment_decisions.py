@@ -1,0 +1,334 @@
+"""Decide on enrolment and renewal requests. This module reads no clock and does no I/O.
+
+An identity is issued only to a requester that has just proven that it holds the key, and never to a revoked key. A
+node's name belongs to one key until the enrolment expires. A token admits one key. A declined request changes nothing,
+except that it can use up a puzzle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+
+from ...errors import Refused, Unauthorized
+from .._credentials import RealmFile
+from .._enrolment_codec import decode_enrolment
+from .._enrolment_model import Enrolment, Token
+from .._enrolment_signatures import SKEW_S, Issuers, verified_enrolment
+from .._nkeys import SIGNATURE_BYTES, KeyPair, Kind, public_nkey, verified
+from ..admission import (
+    Admission,
+    Admitted,
+    AllOf,
+    Application,
+    Challenge,
+    Declined,
+    Probation,
+    Puzzle,
+    Quorum,
+    Quota,
+    RealmKey,
+    quotas,
+    vouching,
+)
+from ..electorate._model import VOTERS
+from ..electorate._voter_register import Register
+from ..realm._admission_config import JOIN_KEY, PUZZLE, QUORUM, AdmissionConfig
+from ..realm._identity_issuer import REENTERING, REENTRY_S, VALID_S, IssuedCredentials, Wanted, issue_with_reentry
+from ._codec import signed_part
+from ._model import NEWCOMER, RENEWAL, Request
+
+RESERVED = ("enroller", "joiner")
+"""The names that the realm's own identities use."""
+TOKEN = b"agentbus token v1\0"
+MAX_REMEMBERED = 100_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EnrolmentTerms:
+    """Limits on what newcomers may request over the network. Enrolment by hand or by token is not limited.
+
+    Attributes:
+        roles: The allowed roles. Never include `operator` or `enroller`.
+        any_agent: Whether they may host agents of any name (``*``), and so receive everything that is sent by name.
+        reserved: Names that newcomers and their agents may not have.
+        jobs: Sharding jobs that a newcomer may work on.
+    """
+
+    roles: tuple[str, ...] = ("agent", "observer")
+    any_agent: bool = False
+    reserved: frozenset[str] = frozenset(RESERVED)
+    jobs: frozenset[str] = frozenset()
+
+    def check(self, wanted: Wanted) -> None:
+        """Raise `Refused` if the request exceeds these terms."""
+        if wanted.role not in self.roles:
+            raise Refused(
+                f"nobody is admitted over the bus as {wanted.role!r}: ask the realm's operator to enroll this node"
+            )
+        if "*" in wanted.names and not self.any_agent:
+            raise Refused(
+                "nobody is admitted over the bus for agents of any name: "
+                "list the agents, or ask the operator to enroll this node by hand"
+            )
+        if taken := self.reserved & {wanted.node, *wanted.names}:
+            raise Refused(f"the name {min(taken)!r} is reserved. Choose another name.")
+        if beyond := {*wanted.jobs} - self.jobs:
+            raise Refused(
+                f"nobody is admitted over the bus for job {min(beyond)!r}. "
+                "Ask the operator to enroll this node by hand."
+            )
+
+
+def policy_of(demands: AdmissionConfig, join_key: Callable[[], str], secret: bytes) -> Admission:
+    """Build the policy from a realm's settings. The quota comes last, because it counts what it admits.
+
+    Args:
+        demands: The settings.
+        join_key: Returns the realm's join key, if it is demanded.
+        secret: Authenticates this enroller's puzzles until the enroller restarts.
+    """
+    policies: list[Admission] = []
+    if JOIN_KEY in demands.admit:
+        policies.append(RealmKey(join_key))
+    if k := demands.number(QUORUM):
+        policies.append(Quorum(k))
+    if bits := demands.number(PUZZLE):
+        policies.append(Puzzle(bits, secret))
+    if demands.probation_s:
+        policies.append(Probation(demands.probation_s))
+    if demands.quota:
+        quota = demands.demanded_quota()
+        policies.append(Quota(quota.per_sponsor, quota.period_s, beyond=quota.beyond))
+    return AllOf(*policies)
+
+
+class RenewalPolicy:
+    """Allows a renewal for the same node and role, with no additional names or jobs.
+
+    A renewal is possible until `REENTRY_S` seconds after the expiry, because no enroller may have been running. A node
+    may change its key if the former key also signs the request.
+
+    Args:
+        issuers: Returns the realm's current issuers.
+        realm: The realm's name.
+        revoked: Returns whether an enrolment is revoked, given its public key and time of issue (seconds since 1970).
+    """
+
+    def __init__(self, issuers: Callable[[], Issuers], realm: str, revoked: Callable[[bytes, int], bool]) -> None:
+        self._issuers = issuers
+        self._realm = realm
+        self._revoked = revoked
+
+    def check(self, request: Request, now_s: float) -> Enrolment:
+        """Return the current enrolment if it may be renewed. Otherwise raise `Refused` or `Unauthorized`."""
+        # Nothing in `told` is proven yet. It only chooses the time for which the signature is checked below.
+        told = decode_enrolment(request.proof[SIGNATURE_BYTES:])
+        if late := now_s >= told.expires_s:
+            if told.role not in REENTERING:
+                raise Refused(f"the enrolment of {told.role} {told.node!r} has ended: enroll it again by hand")
+            if now_s >= told.expires_s + REENTRY_S:
+                raise Refused(f"the enrolment of node {told.node!r} ended too long ago: enroll it like a newcomer")
+        at_s = told.expires_s - 1 if late else now_s
+        held = verified_enrolment(request.proof, self._issuers(), self._realm, at_s)
+        wanted = request.wish.wanted
+        if (held.node, held.role) != (wanted.node, wanted.role):
+            raise Refused(
+                f"node {held.node!r} is enrolled as {held.role!r}, and a renewal cannot change its name or role"
+            )
+        if "*" not in held.names and not set(wanted.names) <= set(held.names):
+            raise Refused(f"node {held.node!r} asks for names that it was not enrolled for: enroll it by hand")
+        if not {*wanted.jobs} <= {*held.jobs}:
+            raise Refused(f"node {held.node!r} asks for jobs that it was not enrolled for: enroll it by hand")
+        if self._revoked(held.key, held.issued_s):
+            raise Refused(f"node {held.node!r} has been revoked")
+        if held.key != wanted.key and not verified(
+            held.key, signed_part(request.body, request.proof), request.former_signature
+        ):
+            raise Unauthorized(f"node {held.node!r} changes its key, so the former key must also sign the request")
+        return held
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RealmSnapshot:
+    """The current state of a realm, as a decision needs it.
+
+    Attributes:
+        public: The realm's public data.
+        revoked: Maps each revoked user to the time (seconds since 1970) up to which its enrolments are void. ``*``
+            stands for all users.
+        account_jwt: The account, as the operator has signed it.
+    """
+
+    public: RealmFile
+    revoked: Mapping[str, int]
+    account_jwt: str = ""
+
+    def void(self, key: bytes, issued_s: int) -> bool:
+        """Whether an enrolment that was issued to a key at that time is revoked."""
+        at = max(self.revoked.get(public_nkey(key, Kind.USER), -1), self.revoked.get("*", -1))
+        return issued_s <= at
+
+    def void_for_good(self, key: bytes) -> bool:
+        """Return whether a key has been revoked permanently, so that nothing may be issued to it."""
+        return public_nkey(key, Kind.USER) in self.revoked
+
+
+class EnrolmentDecider:
+    """Checks enrolment requests, applies the admission policy, and issues credentials.
+
+    Args:
+        admission: The policy for newcomers.
+        renewal: The rules for renewal.
+        signing: Returns a role's current signing key, or raises `ConfigurationError`.
+        terms: What newcomers may ask for.
+        valid_s: The longest validity that is granted, in seconds.
+
+    Attributes:
+        terms: The current terms, which may be replaced.
+    """
+
+    def __init__(
+        self,
+        admission: Admission,
+        renewal: RenewalPolicy,
+        signing: Callable[[str], KeyPair],
+        *,
+        terms: EnrolmentTerms | None = None,
+        valid_s: int = VALID_S,
+    ) -> None:
+        self._admission = admission
+        self._renewal = renewal
+        self._signing = signing
+        self.terms = terms or EnrolmentTerms()
+        self._valid_s = valid_s
+        self._nonces: dict[bytes, float] = {}
+
+    def decide(
+        self, request: Request, standing: RealmSnapshot, register: Register, tokens: dict[bytes, Token], now_s: float
+    ) -> IssuedCredentials | Challenge:
+        """Return the issued credentials, or a puzzle that the newcomer must solve first.
+
+        Args:
+            request: The request.
+            standing: The realm's current state.
+            register: The members; an admitted newcomer is added.
+            tokens: The valid tokens; a used one is marked with its user.
+            now_s: Seconds since 1970.
+
+        Raises:
+            Refused, Unauthorized: The request is declined, and nothing has changed.
+        """
+        wish, wanted = request.wish, request.wish.wanted
+
+        # Step 1: check that the request is genuine, is meant for this realm, and is new. The signature comes first,
+        # because nothing else in the request can be trusted without it.
+        if not verified(wanted.key, signed_part(request.body, request.proof), request.signature):
+            raise Unauthorized("the requester does not hold the key that it asks for")
+        if wish.realm != standing.public.realm:
+            raise Refused(f"this is realm {standing.public.realm!r}, not {wish.realm!r}")
+        if abs(now_s - wish.asked_s) > SKEW_S:
+            raise Refused(f"the request is {now_s - wish.asked_s:.0f} s old by the enroller's clock. Set the clocks.")
+        if standing.void_for_good(wanted.key):
+            raise Refused(
+                f"the key of node {wanted.node!r} has been revoked. Create a new key, and enroll the node again."
+            )
+        if wish.nonce in self._nonces:
+            raise Refused("this request was made before. Send a new request.")
+        valid_s = min(wish.valid_s or self._valid_s, self._valid_s)
+        until_s = int(now_s) + valid_s
+
+        # Step 2: handle a renewal. No policy applies, because the old enrolment proves that the node was admitted.
+        if request.admission == RENEWAL:
+            held = self._renewal.check(request, now_s)
+            register.check_proof(held.key, held.issued_s)
+            former, late = held.key, held.expires_s <= now_s
+            register.renew(wanted.key, wanted.node, wanted.role, now_s, until_s=until_s, former=former, late=late)
+            issued = self._issue(request, standing, now_s, valid_s)
+            for quota in quotas(self._admission):
+                quota.follow(former, wanted.key)
+            return issued
+        if request.admission != NEWCOMER:
+            raise Refused(f"unknown admission {request.admission!r}: use {NEWCOMER} or {RENEWAL}")
+
+        # Step 3: handle a newcomer. Check the register before the policy, because a policy counts its admissions.
+        register.check(wanted.key, wanted.node, now_s)
+        application = self._application(request, register, now_s)
+        decision = self._by_token(request, tokens, now_s) or self._by_policy(application, wanted, now_s)
+        if isinstance(decision, Challenge):
+            return decision
+
+        # Step 4: issue, and only then change the register and the token. If issuing fails, nothing has changed.
+        issued = self._issue(request, standing, now_s, valid_s)
+        if request.proofs.token is not None:
+            key = request.proofs.token[0]
+            tokens[key] = replace(tokens[key], used_by=wanted.key)
+        vote = decision.vote and wanted.role in VOTERS
+        register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
+        return issued
+
+    def _issue(self, request: Request, standing: RealmSnapshot, now_s: float, valid_s: int) -> IssuedCredentials:
+        wanted = request.wish.wanted
+        # Only admitted requests are remembered, because others could fill the memory.
+        self._once(request.wish.nonce, now_s)
+        return issue_with_reentry(wanted, self._signing, standing.public, int(now_s), valid_s)
+
+    def _application(self, request: Request, register: Register, now_s: float) -> Application:
+        """Build the application for the policies. Voters and operators may vouch, and the first signer is the
+        sponsor."""
+        wanted, proofs = request.wish.wanted, request.proofs
+        members = {
+            each.key
+            for each in register.members
+            if each.until_s > now_s and (each.votes(now_s) or each.role == "operator")
+        }
+        asked = Application(
+            body=request.application,
+            key=wanted.key,
+            realm=request.wish.realm,
+            node=wanted.node,
+            role=wanted.role,
+            vouchers=proofs.vouchers,
+            join=proofs.join,
+            solution=proofs.solution,
+            members=members,
+        )
+        signed = vouching(asked, members, now_s)
+        return replace(asked, sponsor=next((each.key for each in proofs.vouchers if each.key in signed), b""))
+
+    def _by_policy(self, application: Application, wanted: Wanted, now_s: float) -> Admitted | Challenge:
+        self.terms.check(wanted)
+        self._signing(wanted.role)  # Fail on a missing key before a policy counts the newcomer.
+        decision = self._admission.decide(application, now_s)
+        if isinstance(decision, Declined):
+            if decision.puzzle is not None:
+                return decision.puzzle
+            raise Refused(decision.reason)
+        return decision
+
+    @staticmethod
+    def _by_token(request: Request, tokens: Mapping[bytes, Token], now_s: float) -> Admitted | None:
+        """Admit by a one-time token, without quota or probation. Returns None if the request has no token."""
+        if request.proofs.token is None:
+            return None
+        key, signature = request.proofs.token
+        token, wanted = tokens.get(key), request.wish.wanted
+        used = token is not None and token.used_by not in (b"", wanted.key)
+        if token is None or used or not verified(key, TOKEN + request.application, signature):
+            raise Refused("this realm does not know the token, or it has been used: agentbus realm token makes one")
+        if now_s >= token.until_s:
+            raise Refused("the token has expired: agentbus realm token makes another")
+        if wanted != Wanted(key=wanted.key, node=token.node, role=token.role, names=token.names, jobs=token.jobs):
+            raise Refused(f"the token is for node {token.node!r} as {token.role!r}, for {_names(token.names)}")
+        return Admitted()
+
+    def _once(self, nonce: bytes, now_s: float) -> None:
+        if len(self._nonces) >= MAX_REMEMBERED:
+            self._nonces = {known: until for known, until in self._nonces.items() if until > now_s}
+            if len(self._nonces) >= MAX_REMEMBERED:
+                raise Refused(f"{MAX_REMEMBERED} were enrolled within {2 * SKEW_S} s: ask again later")
+        self._nonces[nonce] = now_s + 2 * SKEW_S
+
+
+def _names(names: tuple[str, ...]) -> str:
+    return f"agents {', '.join(names)}" if names else "no agents"

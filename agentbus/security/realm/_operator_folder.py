@@ -1,0 +1,346 @@
+"""Read and change the operator's folder of a realm. `_creation` creates the folder.
+
+::
+
+    realm.json            the realm's state, which holds no secrets
+    offline/              the keys of the operator, the accounts and the certificate authority
+    servers/              the files for nats-server: accounts.conf, tls/, and a folder for each server
+    enroller/             the enroller's files: a signing key for each role, the join key, admission rules, registry
+    joiner.id             an identity that may only ask for an enrolment
+
+Secrets are files of mode 0600 in folders of mode 0700, and no server configuration holds a key. Only the operator's
+commands need ``offline/``. Each change derives ``accounts.conf`` and ``account.jwt`` again from ``realm.json`` and the
+offline keys.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from ...errors import ConfigurationError
+from .._credentials import Credentials, FormerIssuer, RealmFile, read_secret, write_secret
+from .._enrolment_model import Token
+from .._nkeys import KeyPair, Kind, key_of, public_nkey
+from ..electorate._codec import MAX_SEATS
+from ..electorate._model import VOTERS, Member
+from . import _server_config as server_files
+from ._account_jwts import MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
+from ._certificates import hosts_of
+from ._identity_issuer import Wanted, issue_with_reentry
+from ._jwt import revocations, signing_keys
+from ._permissions import Layout
+from ._registry_file import locked, open_books
+from ._server_folders import ServerFolders, host_of, hosts_of_servers
+from ._state_file import REALM, RealmState, read_state
+
+ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
+JOINER_S = 365 * 86400
+FORMER_S = 31 * 86400
+"""Seconds for which a replaced signing key is remembered: longer than a durable frame is valid."""
+MAX_FORMER = 64
+FOR_EVER_S = (1 << 32) - 1
+"""The time up to which everything issued to a revoked key is void: the year 2106."""
+LOCK = "realm.lock"
+LOCK_S = 30.0
+"""Seconds to wait for another command that uses the folder."""
+
+
+class RealmFolder:
+    """The operator's folder of a realm, with methods to enroll, revoke, rotate keys and reconfigure servers.
+
+    Attributes:
+        folder: The folder's path.
+        state: The contents of ``realm.json``.
+
+    Raises:
+        ConfigurationError: The folder holds no realm.
+    """
+
+    def __init__(self, folder: Path | str) -> None:
+        self.folder = Path(folder)
+        self.state = read_state(self.folder)
+        self._servers = ServerFolders(self.folder / "servers")
+
+    @property
+    def public(self) -> RealmFile:
+        """The realm's public data, which all members know."""
+        return self.state.public
+
+    @property
+    def enroller(self) -> Path:
+        """The folder that an enroller needs."""
+        return self.folder / "enroller"
+
+    @property
+    def joiner(self) -> Path:
+        """The file of the identity that may only ask for an enrolment."""
+        return self.folder / JOINER
+
+    def server(self, number: int = 1) -> Path:
+        """Return the folder in which to start a server with ``nats-server -c server.conf``."""
+        return self._servers.server(number)
+
+    def offline(self, name: str, kind: Kind) -> KeyPair:
+        """Load a key from ``offline/``. Raises `ConfigurationError`."""
+        if not (self.folder / "offline").is_dir():
+            raise ConfigurationError(f"{self.folder / 'offline'} is not there: bring it back for this command")
+        return KeyPair.load(self.folder / "offline" / f"{name}.nk", kind)
+
+    def signing(self, role: str) -> KeyPair:
+        """Load a role's current signing key. Raises `ConfigurationError`."""
+        if role not in self.public.roles:
+            raise ConfigurationError(f"no role {role!r}: the roles are {', '.join(self.public.roles)}")
+        return signing_key(self.enroller, role)
+
+    def account_jwt(self, now_s: int) -> str:
+        """The users' account as a JWT, signed by the operator now."""
+        return users_account_jwt(self.state, self.offline, now_s)
+
+    def write(self, state: RealmState, now_s: int) -> str:
+        """Store a new state and the files derived from it, and return the account's new JWT."""
+        now_s = max(now_s, state.public.issued_s)  # Members reject an account that is older than the one they know.
+        public = replace(state.public, issued_s=now_s)
+        self.state = state = replace(state, public=public)
+        jwt = self.account_jwt(now_s)
+        text = self.accounts(jwt, now_s, full=state.servers > 1)
+        told = json.dumps(state.as_json(), indent=1) + "\n"
+        write_secret(self._servers.path / server_files.ACCOUNTS, text)
+        for folder in (self.enroller, self.folder):
+            write_secret(folder / REALM, told)
+        write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
+        for path, held in self._own().items():
+            # A running node adopts the changed file.
+            if replace(held.realm, issued_s=0) != replace(public, issued_s=0):
+                replace(held, realm=public).save(path)
+        return jwt
+
+    def streams_jwt(self, now_s: int, *, servers: int = 0, connections: int = 0) -> str:
+        """The streams' account as a JWT, signed by the operator now; see `accounts`."""
+        return streams_account_jwt(self.state, self.offline, now_s, servers=servers, connections=connections)
+
+    def accounts(self, jwt: str, now_s: int, *, full: bool, servers: int = 0, connections: int = 0) -> str:
+        """Return the text of ``accounts.conf``.
+
+        Args:
+            jwt: The JWT of the users' account.
+            full: Whether servers store pushed JWTs on disk, as a cluster needs, instead of in memory.
+            servers: The number of servers whose storage the streams may use. The default is all servers of the realm.
+            connections: How many clients the streams' account accepts. This is 0 except during a migration.
+        """
+        streams = self.streams_jwt(now_s, servers=servers, connections=connections)
+        return accounts_config(self.state, self.offline, now_s, users_jwt=jwt, streams_jwt=streams, full=full)
+
+    @contextmanager
+    def _alone(self) -> Generator[None]:
+        """Lock the folder against other processes, and reload `state`."""
+        with locked(self.folder / LOCK, f"the realm in {self.folder}", LOCK_S):
+            self.state = read_state(self.folder)
+            yield
+
+    def sign_anew(self, now_s: int) -> str:
+        """Regenerate the files derived from the realm's state, and return the account's new JWT."""
+        with self._alone():
+            return self.write(self.state, now_s)
+
+    def revoke(self, user: str, now_s: int, *others: str) -> str:
+        """Permanently revoke users' keys, and return the account's new JWT.
+
+        Even an enroller that does not know of the revocation cannot admit these keys again.
+        """
+        for each in (user, *others):
+            key_of(each, Kind.USER)
+        with self._alone():
+            revoked = {**self.state.revoked, **dict.fromkeys((user, *others), FOR_EVER_S)}
+            return self.write(replace(self.state, revoked=revoked), now_s)
+
+    def change(self, layout: Layout, now_s: int) -> str:
+        """Replaces the realm's buckets, jobs and ledgers; returns the account's new JWT."""
+        with self._alone():
+            return self.write(replace(self.state, layout=layout), now_s)
+
+    def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
+        """Adopt the revocations in the servers' account claims, which may come from another copy of this folder.
+
+        Raises `ConfigurationError` if this copy has missed a new signing key.
+        """
+        with self._alone():
+            public, revoked = self.public, revocations(claims)
+            known = {key for keys in public.roles.values() for key in keys} | {each.key for each in public.former}
+            if claims["iat"] > public.issued_s and not {*signing_keys(claims)} <= known:
+                raise ConfigurationError(
+                    f"{self.folder} is an old copy: the servers know newer signing keys. Use the folder in which "
+                    "agentbus realm rotate was run last"
+                )
+            merged = {user: max(at, self.state.revoked.get(user, 0)) for user, at in revoked.items()}
+            if merged.keys() - self.state.revoked.keys():
+                self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
+
+    def rotate(self, role: str, now_s: int, *, keep: bool = True) -> str:
+        """Give a role a new signing key, and return the account's new JWT.
+
+        The enroller's and the joiner's identities in this folder are valid for a year. They are rewritten so that they
+        know the new key. They are signed by the previous key, which members already know, or by the new key if the
+        previous key is revoked.
+
+        Args:
+            keep: Whether identities issued by the current key stay valid until they expire. If False, they are
+                disconnected, and nothing signed by an earlier key of the role is accepted, not even durable events.
+        """
+        with self._alone():
+            return self._rotate(role, now_s, keep=keep)
+
+    def _rotate(self, role: str, now_s: int, *, keep: bool) -> str:
+        public = self.public
+        if role not in public.roles:
+            raise ConfigurationError(f"no role {role!r}: the roles are {', '.join(public.roles)}")
+        self.offline("operator", Kind.OPERATOR)  # Fail on a missing key before anything is changed.
+        # The keys differ if an earlier rotation was killed halfway.
+        if keep and self.signing(role).public == public.roles[role][0]:
+            self._enroll_own(role, now_s)
+        fresh = KeyPair.create(Kind.ACCOUNT)
+        keys = (fresh.public, *(public.roles[role][:1] if keep else ()))
+        # The old keys count until the end of the current second.
+        gone = [FormerIssuer(key=key, role=role, until_s=now_s + 1) for key in public.roles[role][1:]]
+        former = [*public.former, *gone] if keep else [each for each in public.former if each.role != role]
+        former = [each for each in former if each.until_s > now_s - FORMER_S][-MAX_FORMER:]
+        write_secret(self.enroller / "roles" / f"{role}.nk", fresh.reveal_seed() + "\n")
+        changed = replace(public, roles={**public.roles, role: keys}, former=tuple(former))
+        jwt = self.write(replace(self.state, public=changed), now_s)
+        if not keep:
+            self._enroll_own(role, now_s)
+        return jwt
+
+    def _own(self) -> dict[Path, Credentials]:
+        """Load the realm's own identities. An unreadable file is skipped, so that it blocks no command."""
+        found: dict[Path, Credentials] = {}
+        for path in (self.joiner, self.enroller / ENROLLER):
+            with suppress(ConfigurationError):
+                found[path] = Credentials.load(path)
+        return found
+
+    def _enroll_own(self, role: str, now_s: int) -> None:
+        """Enroll the realm's own identities of this role again."""
+        for path, held in self._own().items():
+            if held.enrolled.role == role:
+                pair = held.pair if held.pair.public not in self.state.revoked else KeyPair.create()
+                wanted = Wanted(key=pair.key, node=held.enrolled.node, role=role, names=held.enrolled.names)
+                self.enroll(pair, wanted, now_s, JOINER_S).save(path)
+
+    @property
+    def certificate(self) -> str:
+        """The servers' certificate, PEM. Raises `ConfigurationError`."""
+        return self._servers.certificate()
+
+    def renew(self, now_s: int, hosts: Sequence[str] = ()) -> datetime:
+        """Issue a new key and certificate for the servers from the same authority, and return the expiry time.
+
+        Running servers use the certificate after they have reloaded their configuration.
+
+        Args:
+            now_s: Seconds since 1970.
+            hosts: New names or addresses for the servers, one for each or one for all. By default they do not change.
+                The certificate also keeps the former hosts, which enrolled nodes use until their renewal.
+        """
+        ca_key = self._ca_key()
+        if hosts:
+            self._move(hosts, now_s)
+        return self._servers.renew_certificate(self.public.ca, ca_key, hosts, now_s)
+
+    def _ca_key(self) -> str:
+        return read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this command")
+
+    def _move(self, hosts: Sequence[str], now_s: int) -> None:
+        """Changes the names by which members, and the servers of a cluster, reach the servers."""
+        each = hosts_of_servers(hosts, self.state.servers)
+        with self._alone():
+            urls = self._servers.set_hosts(each, self.public.urls)
+            self.write(replace(self.state, public=replace(self.public, urls=urls)), now_s)
+
+    def check_growth(self, servers: int, hosts: Sequence[str]) -> None:
+        """Raises `ConfigurationError` if `grow` could not do this."""
+        hosts_of_servers(hosts or [host_of(self.public.urls[0])], servers)
+        self._ca_key()
+        hosts_of(self.certificate)
+
+    def grow(self, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> None:
+        """Reconfigure a single server as a cluster. The data of its streams must have been migrated before.
+
+        Args:
+            servers: The number of servers.
+            hosts: Their names or addresses, one for each or one for all. The default is the first server's host.
+            listen: The address to listen on. The default is the first server's address.
+        """
+        first = self.public.urls[0]
+        each = hosts_of_servers(hosts or [host_of(first)], servers)
+        urls = self._servers.form_cluster(self.public.realm, each, first, listen)
+        with self._alone():
+            self.write(replace(self.state, servers=servers, public=replace(self.public, urls=urls)), now_s)
+        self.renew(now_s, each)
+
+    def streams_user(self, now_s: int) -> tuple[KeyPair, str]:
+        """Create a user of the streams' account for a migration, and return its key pair and JWT."""
+        return temporary_user(self.offline("streams", Kind.ACCOUNT), now_s, MOVE_S)
+
+    def system_user(self, now_s: int) -> tuple[KeyPair, str]:
+        """Create a user of the system account for one command, and return its key pair and JWT."""
+        return temporary_user(self.offline("system", Kind.ACCOUNT), now_s, SYSTEM_S)
+
+    def enroll(self, pair: KeyPair, wanted: Wanted, now_s: int, valid_s: int) -> Credentials:
+        """Enroll a key by hand, with the role's signing key.
+
+        The node's name belongs to this key from now on. An `agent` has a vote from the next voter set. Raises
+        `ConfigurationError`, for example for an unknown role or job, or a revoked key.
+        """
+        self.check(wanted)
+        if (public := public_nkey(wanted.key, Kind.USER)) in self.state.revoked:
+            raise ConfigurationError(f"{public} has been revoked: make another key")
+        issued = issue_with_reentry(wanted, self.signing, self.public, now_s, valid_s)
+        member = Member(
+            key=wanted.key,
+            node=wanted.node,
+            role=wanted.role,
+            issued_s=now_s,
+            until_s=now_s + valid_s,
+            votes_from_s=now_s if wanted.role in VOTERS else None,
+            by_hand_s=now_s,
+        )
+        with open_books(self.enroller) as books:
+            others = [each for each in books.members if each.key != member.key and each.node != member.node]
+            if sum(each.until_s > now_s for each in others) >= MAX_SEATS:
+                raise ConfigurationError(f"{MAX_SEATS} identities are enrolled: revoke one, or wait until one expires")
+            for each in books.members:
+                if each.node == member.node:  # The sponsor's quota follows the node to its new key.
+                    books.follow(each.key, member.key)
+            books.members = (*others, member)
+        return Credentials(
+            pair=pair,
+            jwt=issued.jwt,
+            enrolment=issued.enrolment,
+            realm=self.public,
+            epoch_set=books.signed,
+            reentry=issued.reentry,
+        )
+
+    def check(self, wanted: Wanted) -> None:
+        """Raises `ConfigurationError` for an unknown role or job."""
+        self.signing(wanted.role)
+        if missing := {*wanted.jobs} - {*self.state.layout.jobs}:
+            raise ConfigurationError(
+                f"realm {self.public.realm!r} has no job {min(missing)!r}: agentbus realm change --job adds one"
+            )
+
+    def add_token(self, key: bytes, token: Token) -> None:
+        """Register a one-time token by its public key. Raises `ConfigurationError`."""
+        with open_books(self.enroller) as books:
+            books.tokens = {**books.tokens, key: token}
+
+
+def signing_key(enroller: Path, role: str) -> KeyPair:
+    """Load a role's current signing key. Raises `ConfigurationError`."""
+    return KeyPair.load(enroller / "roles" / f"{role}.nk", Kind.ACCOUNT)

@@ -1,0 +1,291 @@
+"""Push the operator's changes to the running servers, and detect drift between the servers and the realm's folder.
+
+The requests use the system account, and a new JWT or certificate takes effect at once.
+
+A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads ``accounts.conf``
+when it restarts. The servers of a cluster store the JWT and pass it to each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
+from ...messaging._realm_event_history import history_spec
+from ...transports._interface import Headers
+from ...transports.nats._transport import Endpoint, NatsTransport
+from .._credentials import read_secret, trusting
+from .._nkeys import KeyPair, Kind
+from . import _server_config as server_files
+from ._account_jwts import SYSTEM_S
+from ._certificates import end_of
+from ._identity_issuer import Wanted, issue
+from ._jwt import decode, revocations
+from ._operator_folder import RealmFolder
+
+OPERATOR_NODE = "operator"
+QUIET_S = 2.0
+"""Seconds without a further answer after which the missing servers count as stopped. Busy servers answer late."""
+
+
+async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5.0, streams: bool = False) -> list[str]:
+    """Send the account's JWT, and return the names of the servers that accepted it.
+
+    With `streams`, the JWT of the streams' account is sent first, because the users' account can import only subjects
+    that are exported.
+
+    Raises:
+        NotConnected: No server is reachable, or none answered.
+        Unauthorized: A server rejected the JWT.
+    """
+    full = realm.state.servers > 1
+    accounts = {realm.offline("streams", Kind.ACCOUNT).public: realm.streams_jwt(now_s)} if streams else {}
+    accounts[realm.public.account] = jwt
+    if not full:
+        await _enter(realm, now_s, timeout_s)
+    answers: list[dict[str, Any]] = []
+    async with _system(realm, now_s, timeout_s) as transport:
+        for account, claims in accounts.items():
+            subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{account}.CLAIMS.UPDATE"
+            answers += await _asked(transport, subject, claims.encode(), realm.state.servers, timeout_s)
+    taken: list[str] = []
+    for answer in answers:
+        told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
+        if told.get("code") != 200:
+            raise Unauthorized(f"a server rejected the account: {told.get('description', 'no reason given')}")
+        taken.append(_name(answer))
+    return sorted({name for name in taken if taken.count(name) == len(accounts)})
+
+
+async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Adopt the revocations that the servers know and this folder lacks. See `RealmFolder.take_over`.
+
+    Raises:
+        ConfigurationError: This folder is an outdated copy.
+        NotConnected: No server is reachable, or none answered.
+    """
+    public = realm.public
+    (found,) = await ask_servers(realm, [f"$SYS.REQ.ACCOUNT.{public.account}.INFO"], now_s, timeout_s)
+    for jwt in {str(data["jwt"]) for data in found.values() if "jwt" in data}:
+        claims = decode(jwt)
+        if (claims["iss"], claims["sub"]) == (public.operator, public.account):
+            realm.take_over(claims, now_s)
+
+
+async def ask_servers(
+    realm: RealmFolder, subjects: Sequence[str], now_s: int, timeout_s: float
+) -> list[dict[str, dict[str, Any]]]:
+    """Send each request of the system account to all servers. Returns the answers to each, by the server's name."""
+    await _enter(realm, now_s, timeout_s)
+    async with _system(realm, now_s, timeout_s) as transport:
+        answers = [await _asked(transport, subject, b"", realm.state.servers, timeout_s) for subject in subjects]
+    return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
+
+
+def untold(realm: RealmFolder, told: Sequence[str]) -> list[str]:
+    """The names of the realm's servers that did not answer."""
+    names = [f"{realm.public.realm}-{number + 1}" for number in range(realm.state.servers)]
+    return [name for name in names if name not in told]
+
+
+async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[str]:
+    """Make the servers reload their configuration and certificates, and return the names of those that did.
+
+    The account's JWT is sent too, because the servers' own files may be older. No client is disconnected.
+
+    Raises:
+        NotConnected: No server is reachable, or none answered.
+        ServerFailed: A server could not reload.
+        Unauthorized: As in `push`.
+    """
+    done: list[str] = []
+    async with _system(realm, now_s, timeout_s) as transport:
+        servers = await _asked(transport, "$SYS.REQ.SERVER.PING", b"", realm.state.servers, timeout_s)
+        for server in servers:
+            subject = f"$SYS.REQ.SERVER.{server['server']['id']}.RELOAD"
+            for answer in await _asked(transport, subject, b"", 1, timeout_s):
+                if error := answer.get("error"):
+                    why = str(error.get("description", "no reason given"))[:200]
+                    raise ServerFailed(f"server {_name(answer)} could not reload its configuration: {why}. Restart it.")
+                done.append(_name(answer))
+    await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
+    return sorted(done)
+
+
+async def add_history(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Create the history stream, which a realm of an earlier release lacks. Raises `AgentBusError`."""
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        spec = history_spec(realm.public.realm, 3 if realm.state.servers >= 3 else 1)
+        await transport.ensure_stream(spec, timeout_s=timeout_s)
+
+
+async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Delete streams with their data. A missing stream is not an error.
+
+    Raises:
+        NotConnected: No server is reachable, or none answered.
+        StorageFailed: A stream could not be deleted.
+    """
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        for stream in streams:
+            (answer,) = await _asked(transport, f"$JS.API.STREAM.DELETE.{stream}", b"", 1, timeout_s)
+            error: dict[str, Any] = answer.get("error") or {}
+            if error and error.get("code") != 404:
+                raise StorageFailed(f"stream {stream!r} could not be deleted: {error.get('description')}")
+
+
+async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
+    """Connect to the realm's account once, so that the server loads it.
+
+    Until the first connection, a server that holds accounts in memory confirms a new JWT but forgets it, and no server
+    reports the account.
+    """
+    with suppress(ConfigurationError, Unauthorized):
+        async with connect_as(realm, "joiner", now_s, timeout_s):
+            pass
+
+
+@asynccontextmanager
+async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+    """Connect to the realm's account with a short-lived user of a role. The node's name is `OPERATOR_NODE`."""
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role=role)
+    user = issue(wanted, realm.signing(role), realm.public, now_s, SYSTEM_S).jwt
+    async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{OPERATOR_NODE}.own") as transport:
+        yield transport
+
+
+@asynccontextmanager
+async def _system(realm: RealmFolder, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+    """A connection of the system account. Raises `NotConnected`, `Unauthorized`."""
+    pair, user = realm.system_user(now_s)
+    async with _link(realm, pair, user, timeout_s) as transport:
+        yield transport
+
+
+@asynccontextmanager
+async def _link(
+    realm: RealmFolder, pair: KeyPair, user: str, timeout_s: float, inbox: str = ""
+) -> AsyncGenerator[NatsTransport]:
+    """A user's connection. Raises `NotConnected`, `Unauthorized`."""
+    public = realm.public
+
+    async def endpoint() -> Endpoint:
+        return Endpoint(url=public.url, jwt=user, sign=pair.sign, tls=trusting(public), tls_first=public.tls_first)
+
+    tls = trusting(public)
+    transport = NatsTransport(public.url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
+    await transport.connect(timeout_s=timeout_s)
+    try:
+        yield transport
+    finally:
+        await transport.close()
+
+
+def _name(answer: Mapping[str, Any]) -> str:
+    return str(answer.get("server", {}).get("name", ""))
+
+
+async def _asked(
+    transport: NatsTransport, subject: str, body: bytes, expected: int, timeout_s: float
+) -> list[dict[str, Any]]:
+    """Send a request, and collect up to `expected` replies. Raises `NotConnected` if no server answers."""
+    answers: list[dict[str, Any]] = []
+    news = asyncio.Event()
+
+    def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
+        if body:
+            answers.append(json.loads(body))
+        news.set()
+
+    reply = f"{transport.inbox}.{secrets.token_hex(4)}"  # A late answer must not count for the next request.
+    listening = transport.subscribe(reply, receive)
+    transport.send(subject, body, reply)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    try:
+        while len(answers) < expected:
+            news.clear()
+            async with asyncio.timeout_at(min(deadline, loop.time() + QUIET_S) if answers else deadline):
+                await news.wait()
+    except TimeoutError:
+        pass  # The servers that answered pass the change on to the others.
+    finally:
+        listening.unsubscribe()
+    if not answers:
+        raise NotConnected(
+            f"no server answered within {timeout_s:g} s. Check that {transport.url} belongs to this realm."
+        )
+    return answers
+
+
+class Drift(NamedTuple):
+    """A difference between a running server and the realm's folder. An empty remedy means that a push removes it."""
+
+    kind: str
+    problem: str
+    remedy: str = ""
+
+
+async def server_drift(realm: RealmFolder, now_s: int, timeout_s: float) -> list[Drift]:
+    """Ask all servers for their accounts and settings. Raises `NotConnected` if no server answers."""
+    accounts = (realm.public.account, realm.offline("streams", Kind.ACCOUNT).public)
+    subjects = ["$SYS.REQ.SERVER.PING.VARZ", *(f"$SYS.REQ.ACCOUNT.{account}.INFO" for account in accounts)]
+    settings, users, streams = await ask_servers(realm, subjects, now_s, timeout_s)
+    wanted_users, wanted_streams = decode(realm.account_jwt(now_s)), decode(realm.streams_jwt(now_s))
+    found = [Drift("server", f"Server {name} does not answer.", "Start it.") for name in untold(realm, [*settings])]
+    for name in sorted(settings):
+        found += _settings_drift(realm, name, settings[name])
+        if jwt := users.get(name, {}).get("jwt"):
+            found += _users_drift(name, decode(jwt), wanted_users)
+        if jwt := streams.get(name, {}).get("jwt"):
+            found += _streams_drift(name, decode(jwt), wanted_streams)
+    return found
+
+
+def _users_drift(server: str, claims: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Drift]:
+    scopes = {scope["key"]: scope["template"] for scope in claims["nats"].get("signing_keys", ())}
+    roles = {scope["role"] for scope in wanted["nats"]["signing_keys"] if scopes.get(scope["key"]) != scope["template"]}
+    if roles:
+        yield Drift(
+            "permissions", f"Server {server} has outdated permissions for the roles {', '.join(sorted(roles))}."
+        )
+    if missing := revocations(wanted).keys() - revocations(claims).keys():
+        yield Drift("permissions", f"Server {server} still accepts revoked keys: {', '.join(sorted(missing))}.")
+    if missing := _subjects(wanted, "imports") - _subjects(claims, "imports"):
+        yield Drift("exports", f"On server {server}, the nodes' account does not import {', '.join(sorted(missing))}.")
+
+
+def _streams_drift(server: str, claims: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Drift]:
+    if missing := _subjects(wanted, "exports") - _subjects(claims, "exports"):
+        yield Drift(
+            "exports", f"On server {server}, the streams' account does not export {', '.join(sorted(missing))}."
+        )
+    has, needs = (each["nats"]["limits"]["disk_storage"] for each in (claims, wanted))
+    if 0 <= has < needs:
+        yield Drift("server", f"Server {server} allows the streams {has:,} bytes instead of {needs:,}.")
+
+
+def _subjects(claims: Mapping[str, Any], kind: str) -> set[str]:
+    return {each["subject"] for each in claims["nats"].get(kind, ())}
+
+
+def _settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) -> Iterator[Drift]:
+    """Find files of a server that have changed since the server read them."""
+    number = server.rpartition("-")[2]
+    if not number.isdecimal() or not 1 <= int(number) <= realm.state.servers:
+        return  # An administrator has added or renamed this server.
+    path = realm.server(int(number)) / "server.conf"
+    changed = server_files.differing_limits(read_secret(path, "agentbus realm init makes one"), running)
+    until = running.get("tls_cert_not_after")
+    if until and datetime.fromisoformat(until) != end_of(realm.certificate):
+        changed.append("certificate")
+    if changed:
+        problem = f"Server {server} runs with settings that differ from its files: {', '.join(changed)}."
+        yield Drift("server", problem, f"Restart it with the present files of {realm.folder / 'servers'}.")

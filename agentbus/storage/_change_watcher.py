@@ -1,0 +1,111 @@
+"""Streams the changes of a store through a bounded buffer.
+
+Invariants: revisions increase, and each revision that the stream keeps is returned once. When the buffer is full, the
+watch pauses until the buffer has been read, and then resumes. With a history of one revision, the stream does not keep
+replaced values, so a slow watch returns fewer and newer values.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from types import TracebackType
+from typing import Self
+
+from ..transports._interface import Consumption, StoredMessage, Transport
+from ._store_interface import Entry
+
+MOST = 4096
+"""Maximum number of buffered changes."""
+
+
+class Watch:
+    """The changes of the keys that match a pattern. Create it with `Bucket.watch`.
+
+    It is an async context manager, and an async iterator that never ends.
+    """
+
+    def __init__(
+        self,
+        transport: Transport,
+        stream: str,
+        subject: str,
+        spell: Callable[[StoredMessage], Entry],
+        after: int | None,
+        timeout_s: float,
+        *,
+        most: int = MOST,
+    ) -> None:
+        self._transport = transport
+        self._stream = stream
+        self._subject = subject
+        self._spell = spell
+        self._after = after
+        self._timeout_s = timeout_s
+        self._most = most
+        self._waiting: deque[Entry] = deque()
+        self._came = asyncio.Event()
+        self._consumption: Consumption | None = None
+        self._full = False
+
+    @property
+    def revision(self) -> int | None:
+        """The revision of the last change received, or None. When all is read, pass it as `after` to resume."""
+        return self._after
+
+    async def __aenter__(self) -> Self:
+        """Start watching. Raises `StorageFailed`."""
+        await self._begin()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._pause()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Entry:
+        """Wait for the next change, without a timeout.
+
+        Raises `StorageFailed` if the watch cannot resume after its buffer was full. The next call tries again.
+        """
+        while not self._waiting:
+            if self._consumption is None:
+                await self._begin()
+            self._came.clear()
+            if not self._waiting:
+                await self._came.wait()
+        return self._waiting.popleft()
+
+    async def next(self, *, timeout_s: float) -> Entry | None:
+        """The next change, or None if none comes within `timeout_s` seconds. Raises as iterating does."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await anext(self)
+        except TimeoutError:
+            return None
+
+    async def _begin(self) -> None:
+        self._full = False
+        self._consumption = await self._transport.follow(
+            self._stream, (self._subject,), self._take, after=self._after, timeout_s=self._timeout_s
+        )
+        if self._full:  # the buffer filled up before `follow` returned
+            self._pause()
+
+    def _take(self, message: StoredMessage) -> None:
+        if self._full or len(self._waiting) >= self._most:
+            self._full = True
+            self._pause()
+            return
+        self._after = message.sequence
+        self._waiting.append(self._spell(message))
+        self._came.set()
+
+    def _pause(self) -> None:
+        if self._consumption is not None:
+            self._consumption.stop()
+            self._consumption = None

@@ -1,0 +1,277 @@
+"""A key-value store on a stream of any transport. It uses the layout of NATS KV, so any NATS client can read it.
+
+Invariants: a key's value is the last message on its subject. A deletion is a message with the header ``KV-Operation:
+DEL``. A revision is a sequence number of the stream. A full stream refuses writes. An acknowledged value is dropped
+only when a newer write of its key replaces it.
+
+Reference: NATS ADR-8 (key-value store).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import Callable, Sequence
+
+from .._subjects import check_name, check_subject
+from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
+from ..transports._interface import RestrictedTransport, StoredMessage, StreamLimits, StreamSpec, Transport, Write
+from ..transports._stream_specs import FOREVER, MARKER, ONE, default
+from ._change_watcher import Watch
+from ._store_interface import Delete, Entry, Put
+
+OPERATION = "KV-Operation"
+_DELETED = ("DEL", "PURGE")
+_KEY = re.compile(r"[A-Za-z0-9_=/-]+(\.[A-Za-z0-9_=/-]+)*")
+MAX_BYTES = default(64 << 20)
+"""The default size of a bucket, in bytes."""
+LARGEST = 32 << 20
+"""The largest message that nats-server stores, regardless of its maximum payload."""
+HEADER_ROOM = 1024
+"""Bytes of the broker's largest message that are left for headers."""
+FORGOTTEN_S = 60.0
+"""TTL of the deletion marker that replaces a purge when the node's role may not purge."""
+LOOK_S = 1.0
+"""Seconds after which a listing checks whether the last entry that it waits for still exists."""
+
+
+class Bucket:
+    """A key-value `Store` backed by a stream. Create it with `open`.
+
+    Attributes:
+        name: The bucket name, prefixed with the realm.
+        stream: The name of the stream, which is ``KV_`` followed by `name`.
+    """
+
+    def __init__(self, transport: Transport, name: str, *, timeout_s: float, new_id: Callable[[], str]) -> None:
+        self.name = name
+        self.stream = f"KV_{name}"
+        self._prefix = f"$KV.{name}."
+        self._transport = transport
+        self._timeout_s = timeout_s
+        self._new_id = new_id
+
+    @classmethod
+    async def open(
+        cls,
+        transport: Transport,
+        name: str,
+        *,
+        realm: str = "agentbus",
+        history: int = ONE,
+        replicas: int = ONE,
+        max_bytes: int = MAX_BYTES,
+        timeout_s: float = 5.0,
+        new_id: Callable[[], str] | None = None,
+        shrink: bool = False,
+    ) -> Bucket:
+        """Open the bucket, and create it if it does not exist.
+
+        Args:
+            transport: `Context.transport` or `Node.transport`.
+            name: A name that matches ``[A-Za-z0-9_-]+``. Each realm has separate buckets.
+            realm: The name of the realm, usually `Context.realm`.
+            history: The number of revisions to keep of each key, 1 to 64.
+            replicas: The number of copies in a cluster, 1 to 5.
+            max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
+            timeout_s: The timeout of each operation. A leader election takes up to 10 s.
+            new_id: Generates message ids. By default they are random.
+            shrink: Whether smaller values of `history`, `replicas` and `max_bytes` apply to an existing bucket, which
+                may lose data. By default the bucket keeps the larger values. It always keeps a value that you do not
+                pass.
+
+        Raises:
+            ConfigurationError: The name is invalid, or `history` is out of range.
+            StorageFailed: The stream could not be created.
+            NotConnected: There was no connection within the timeout.
+        """
+        if not 1 <= history <= 64:
+            raise ConfigurationError(f"history={history} is out of range. A bucket keeps 1 to 64 revisions of a key")
+        full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
+        bucket = cls(transport, full_name, timeout_s=timeout_s, new_id=new_id or _random_id)
+        spec = StreamSpec(
+            name=bucket.stream,
+            subjects=(f"$KV.{full_name}.>",),
+            limits=StreamLimits(max_bytes=max_bytes, max_age_s=FOREVER, replicas=replicas),
+            per_subject=history,
+            batches=True,
+            message_ttl=True,
+            refuse_when_full=True,
+            shrink=shrink,
+        )
+        await transport.ensure_stream(spec, timeout_s=timeout_s)
+        return bucket
+
+    @property
+    def max_value(self) -> int:
+        """The size of the largest value, in bytes."""
+        return min(self._transport.max_payload, LARGEST) - HEADER_ROOM
+
+    async def get(self, key: str) -> Entry | None:
+        """See `Store.get`."""
+        entry = await self._last(key)
+        return None if entry is None or entry.deleted else entry
+
+    async def revision(self, key: str) -> int:
+        """See `Store.revision`."""
+        entry = await self._last(key)
+        return 0 if entry is None else entry.revision
+
+    async def put(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
+        """See `Store.put`."""
+        return await self._write(Put(key, value, ttl_s=ttl_s))
+
+    async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
+        """See `Store.create`."""
+        try:
+            return await self._write(Put(key, value, 0, ttl_s))
+        except Conflict:
+            entry = await self._last(key)
+            if entry is None or not entry.deleted:
+                raise
+        return await self._write(Put(key, value, entry.revision, ttl_s))
+
+    async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
+        """See `Store.update`."""
+        return await self._write(Put(key, value, revision, ttl_s))
+
+    async def delete(self, key: str, *, revision: int | None = None) -> int:
+        """See `Store.delete`. A deletion marker of a few hundred bytes stays until the key is written or purged."""
+        return await self._write(Delete(key, revision))
+
+    async def modify(self, key: str, change: Callable[[bytes | None], bytes], *, timeout_s: float | None = None) -> int:
+        """Read, change and write a value, and retry until no other write intervenes.
+
+        Args:
+            key: The key to change.
+            change: Computes the new value from the current one, which is None if there is none. It is called once per
+                attempt.
+            timeout_s: The time for all attempts. The default is the bucket's timeout.
+
+        Raises:
+            Conflict: Other writes came first in every attempt until the timeout.
+        """
+        deadline = asyncio.get_running_loop().time() + (self._timeout_s if timeout_s is None else timeout_s)
+        while True:
+            entry = await self._last(key)
+            old = None if entry is None or entry.deleted else entry.value
+            try:
+                return await self._write(Put(key, change(old), 0 if entry is None else entry.revision))
+            except Conflict:
+                if asyncio.get_running_loop().time() >= deadline:
+                    raise
+
+    async def commit(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
+        """See `Store.commit`. A commit has at most 1,000 changes, and may name each key only once."""
+        writes = [self._spelled(change) for change in changes]
+        stored = await self._transport.store_all(writes, message_id=self._new_id(), timeout_s=self._timeout_s)
+        return tuple(each.sequence for each in stored)
+
+    async def purge(self, key: str) -> int:
+        """Remove all revisions of a key, including its deletion marker, and return their number.
+
+        Watches are not notified. In a realm with identities, agents may not purge. The key is then deleted instead, and
+        the deletion marker expires after 60 s.
+        """
+        if isinstance(self._transport, RestrictedTransport) and not self._transport.makes_streams:
+            await self._write(Delete(key, ttl_s=FORGOTTEN_S))
+            return 1
+        return await self._transport.purge(self.stream, self._subject(key), timeout_s=self._timeout_s)
+
+    async def history(self, key: str) -> tuple[Entry, ...]:
+        """Return the stored revisions of a key, including deletions, oldest first."""
+        found: list[Entry] = []
+        subject = self._subject(key)
+        while True:
+            after = found[-1].revision if found else 0
+            message = await self._transport.after(self.stream, subject, after, timeout_s=self._timeout_s)
+            if message is None:
+                return tuple(found)
+            found.append(self._entry(message))
+
+    async def entries(self, pattern: str = ">") -> tuple[Entry, ...]:
+        """See `Store.entries`."""
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        subject = self._pattern(pattern)
+        found: dict[str, Entry] = {}
+        async with self.watch(pattern) as changes:
+            while (newest := await self._transport.last(self.stream, subject)) is not None:
+                if await _reached(changes, newest.sequence, found):
+                    break
+                if asyncio.get_running_loop().time() >= deadline:
+                    raise StorageFailed(
+                        f"bucket {self.name}: the entries of {pattern!r} did not all arrive within "
+                        f"{self._timeout_s:g} s"
+                    )
+        return tuple(sorted((e for e in found.values() if not e.deleted), key=lambda entry: entry.revision))
+
+    async def keys(self, pattern: str = ">") -> tuple[str, ...]:
+        """See `Store.keys`."""
+        return tuple(sorted(entry.key for entry in await self.entries(pattern)))
+
+    def watch(self, pattern: str = ">", *, after: int | None = None) -> Watch:
+        """See `Store.watch`."""
+        return Watch(self._transport, self.stream, self._pattern(pattern), self._entry, after, self._timeout_s)
+
+    async def _last(self, key: str) -> Entry | None:
+        message = await self._transport.last(self.stream, self._subject(key), timeout_s=self._timeout_s)
+        return None if message is None else self._entry(message)
+
+    async def _write(self, change: Put | Delete) -> int:
+        write = self._spelled(change)
+        stored = await self._transport.store(
+            write.subject,
+            write.body,
+            message_id=self._new_id(),
+            headers=write.headers,
+            expected=write.expected,
+            ttl_s=write.ttl_s,
+            timeout_s=self._timeout_s,
+        )
+        return stored.sequence
+
+    def _spelled(self, change: Put | Delete) -> Write:
+        subject = self._subject(change.key)
+        if isinstance(change, Delete):
+            return Write(
+                subject=subject, body=b"", headers={OPERATION: "DEL"}, expected=change.expected, ttl_s=change.ttl_s
+            )
+        return Write(subject=subject, body=change.value, expected=change.expected, ttl_s=change.ttl_s)
+
+    def _entry(self, message: StoredMessage) -> Entry:
+        headers = message.headers or {}
+        deleted = headers.get(OPERATION, "PUT") in _DELETED or MARKER in headers
+        return Entry(
+            key=message.subject.removeprefix(self._prefix),
+            value=b"" if deleted else message.body,
+            revision=message.sequence,
+            deleted=deleted,
+        )
+
+    def _subject(self, key: str) -> str:
+        if not _KEY.fullmatch(key):
+            raise SubjectError(
+                f"{key!r} is not a valid key. Use letters, digits, '_', '=', '/' and '-', in tokens separated by '.'"
+            )
+        return self._prefix + key
+
+    def _pattern(self, pattern: str) -> str:
+        return self._prefix + check_subject(pattern, pattern=True, what="pattern of keys")
+
+
+async def _reached(changes: Watch, revision: int, found: dict[str, Entry]) -> bool:
+    """Collect changes until one has at least `revision`. Return False if none arrives for a while."""
+    if any(entry.revision >= revision for entry in found.values()):
+        return True
+    while True:
+        entry = await changes.next(timeout_s=LOOK_S)
+        if entry is None:
+            return False
+        found[entry.key] = entry
+        if entry.revision >= revision:
+            return True
+
+
+def _random_id() -> str:
+    return secrets.token_hex(12)

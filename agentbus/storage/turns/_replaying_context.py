@@ -1,0 +1,195 @@
+"""The handler context of a durable turn, which records steps in the journal and replays them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
+from contextlib import aclosing, contextmanager
+from contextvars import ContextVar
+from inspect import isawaitable
+from typing import Any, TypeVar, cast
+
+from ...agents._handler_context import Context
+from ...errors import AgentBusError, PayloadTooLarge
+from ._codec import TurnAsked, decode_outcome, encode_outcome
+from ._journal_writer import TurnJournal
+from ._machine import ReplayState, StepFinished, StepId, StepStarted, SubTurn
+
+T = TypeVar("T")
+
+_within: ContextVar[str] = ContextVar("agentbus_step", default="")
+"""The path of the running step. A nested step's name includes it, because a replay may skip the outer step."""
+
+
+async def step_in_pieces(
+    ctx: Context, name: str, function: Callable[..., AsyncIterator[T]], *args: Any, again: T | None = None
+) -> AsyncGenerator[T, None]:
+    """Run a step that streams its result, such as the words of a model.
+
+    Each piece is yielded at once, and all pieces are stored when the last one has arrived. In a turn that is not
+    durable, this only calls the function.
+
+    Args:
+        ctx: The handler's context.
+        name: The name of the step, as for `Context.step`.
+        function: Yields the pieces, which are values that `Context.step` can store.
+        args: The arguments of the function.
+        again: A marker that is yielded first if a process died during this step after readers had received chunks. The
+            function is then called again and may produce different pieces. Use None if the function repeats the same
+            pieces, because another agent stores them. Readers then receive only the remaining pieces.
+
+    Raises:
+        AgentBusError: See `Context.step`.
+    """
+    found = ctx.pieces(name, function, args, again) if isinstance(ctx, TurnContext) else function(*args)
+    async with aclosing(cast("AsyncGenerator[T, None]", found)) as pieces:
+        async for piece in pieces:
+            yield piece
+
+
+def lasting_id(ctx: Context, name: str) -> str:
+    """Return a stable id for a request to an ``@rpc(..., durable=lambda asked: asked.id)``, which answers each id once.
+
+    Each call returns a different id, but a process that replays the call gets the same id again. The id starts with
+    this agent's name and a colon. It is empty in a turn that is not durable.
+
+    Args:
+        ctx: The handler's context.
+        name: The name of the request, as for `Context.step`.
+    """
+    return ctx.lasting_id(name) if isinstance(ctx, TurnContext) else ""
+
+
+@contextmanager
+def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
+    """Like `lasting_id`, for work that is useless without this turn: ``with sub_turn(ctx, "translate") as id: ...``.
+
+    Send the request and read its whole answer in the block. If this turn is cancelled, fails or stops reading before
+    the block has finished, the other agent's turn is cancelled. It is not cancelled when this turn only moves to
+    another process.
+
+    Args:
+        ctx: The handler's context.
+        name: The name of the request, as for `Context.step`.
+    """
+    if isinstance(ctx, TurnContext):
+        yield from ctx.sub_turn(name)
+    else:
+        yield ""
+
+
+@contextmanager
+def _doing(step: StepId) -> Generator[None, None, None]:
+    before = _within.set(f"{step.name} {step.number}/")
+    try:
+        yield
+    finally:
+        _within.reset(before)
+
+
+class TurnContext(Context):
+    """The context of a durable turn. Its sender is the original requester, and its message id is the turn's id."""
+
+    __slots__ = ("_asked", "_course", "_journal")
+
+    def __init__(self, ctx: Context, asked: TurnAsked, journal: TurnJournal, course: ReplayState) -> None:
+        super().__init__(ctx._host, ctx._inbound, ctx._index, ctx._attempt)  # pyright: ignore[reportPrivateUsage]
+        self._trace = ctx._trace  # pyright: ignore[reportPrivateUsage]
+        self._asked = asked
+        self._journal = journal
+        self._course = course
+
+    @property
+    def sender(self) -> str:
+        return self._asked.sender
+
+    @property
+    def sender_key(self) -> bytes:
+        return self._asked.sender_key
+
+    @property
+    def sender_epoch(self) -> int:
+        return self._asked.sender_epoch
+
+    @property
+    def message_id(self) -> str:
+        return self._asked.id
+
+    @property
+    def topic(self) -> str:
+        return ""
+
+    def lasting_id(self, name: str) -> str:
+        """See `lasting_id`."""
+        return self._id_of(self._course.make(_within.get() + name)[0])
+
+    def sub_turn(self, name: str) -> Generator[str, None, None]:
+        """See `sub_turn`."""
+        step, _ = self._course.make(_within.get() + name)
+        turn = self._id_of(step)
+        self._journal.add(SubTurn(step, turn))
+        self._course.sub_turns.add(turn)
+        yield turn
+        self._course.sub_turns.discard(turn)
+
+    def _id_of(self, step: StepId) -> str:
+        # The turn's id may be reused once the journal is gone. The id of the event is never reused.
+        return f"{super().message_id} {step.name} {step.number}"
+
+    async def step(self, name: str, function: Callable[..., Any], *args: Any) -> Any:
+        """See `Context.step`."""
+        step, outcome = self._course.make(_within.get() + name)
+        if outcome is not None:
+            return self._given(step, outcome)
+        try:
+            with _doing(step):
+                value = function(*args)
+                value = await value if isawaitable(value) else value
+        except Exception as error:
+            value = error
+        return await self._keep(step, value)
+
+    async def pieces(
+        self, name: str, function: Callable[..., AsyncIterator[T]], args: tuple[Any, ...], again: T | None
+    ) -> AsyncIterator[T]:
+        """See `step_in_pieces`."""
+        step, outcome = self._course.make(_within.get() + name)
+        if outcome is not None:
+            for piece in self._given(step, outcome):
+                yield piece
+            return
+        if again is not None:
+            if self._course.begin(step):
+                yield again
+            self._journal.add(StepStarted(step))
+        found: Any = []
+        async with aclosing(cast("Any", function(*args))) as pieces:
+            while True:
+                try:
+                    with _doing(step):
+                        piece = await anext(pieces)
+                except StopAsyncIteration:
+                    break
+                except Exception as error:
+                    found = error
+                    break
+                found.append(piece)
+                yield piece
+        await self._keep(step, found)
+
+    async def _keep(self, step: StepId, value: Any) -> Any:
+        """Store the result or error of a step, and return or raise it exactly as a replay would."""
+        try:
+            outcome = encode_outcome(value)
+            self._journal.add(StepFinished(step, outcome))
+        except (TypeError, PayloadTooLarge) as error:
+            value = error
+            outcome = encode_outcome(error)
+            self._journal.add(StepFinished(step, outcome))
+        await self._journal.stored()
+        return self._given(step, outcome, value)
+
+    def _given(self, step: StepId, outcome: bytes, cause: Any = None) -> Any:
+        value = decode_outcome(outcome, f"step {step.name!r} of turn {self.message_id}")
+        if isinstance(value, AgentBusError):
+            raise value from cause
+        return value

@@ -1,0 +1,139 @@
+"""Runs the handler of a durable turn from the start, in the process that received the turn."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+
+from google.protobuf.message import Message
+
+from ...agents._handler_context import Context
+from ...errors import AgentBusError, said
+from ...messaging._serialization import full_name
+from ...observability._counters import Counters
+from ...runtime._async_generator_cancellation import drive
+from ...runtime._durable_worker import Superseded
+from ...runtime._model_and_tool_metrics import MeteredTurn, metered_turn, turn_outcomes
+from ...runtime._task_errors import failure_of
+from ._cancelling import cancel
+from ._codec import TurnAsked
+from ._journal_store import JournalStore
+from ._journal_writer import TurnJournal
+from ._machine import PartEntry, ReplayState, TurnClaimed, TurnEnded
+from ._model import TurnLost, TurnNotFound, died
+from ._replaying_context import TurnContext
+
+ARRIVAL_S = 1.0
+"""Seconds within which a request that was sent has become a turn."""
+
+Speak = Callable[[Context], AsyncIterator[Message]]
+"""The handler, bound to its agent and request."""
+
+
+async def run(ctx: Context, asked: TurnAsked, behavior: str, reply: type[Message], speak: Speak) -> Exception | None:
+    """Run or resume a turn until it ends. Return the error that the handler raised in this process, if any.
+
+    Args:
+        ctx: The context of the event that delivered the turn.
+        asked: That event.
+        behavior: The name of the handler's method.
+        reply: The message type of the chunks.
+        speak: The handler.
+
+    Raises:
+        Superseded: Another process has taken over the turn.
+        StorageFailed: The journal cannot be written. The turn is continued later.
+    """
+    shelf, delivery = ctx._port().bus.shared(JournalStore), ctx.delivery  # pyright: ignore[reportPrivateUsage]
+    assert delivery is not None
+    journal = await shelf.journal(ctx.me, asked.id)
+    course = await journal.take(TurnClaimed(ctx.message_id, ctx.node), first=delivery.attempt == 1)
+    if course is None:
+        if delivery.attempt > 1 and (course := await journal.read()).ended is not None:
+            await _cancel_sub_turns(ctx, course)  # its process may have died before it could do that
+        return None
+    error: Exception | None = None
+    cancelled = False
+    with metered_turn(ctx, durable_id=asked.id, behavior=behavior, sender=asked.sender) as turn:
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(journal.write(), name=f"{ctx.me}: journal")
+                if delivery.last:
+                    error = died()
+                else:
+                    error = await _handle(TurnContext(ctx, asked, journal, course), reply, speak, journal, course)
+                journal.add(TurnEnded(error))
+                journal.close()
+        except BaseExceptionGroup as errors:
+            (raised,) = errors.exceptions
+            if not isinstance(raised, TurnLost):
+                raise raised from None
+            if (await journal.read()).ended is None:
+                raise Superseded(str(raised)) from None
+            error, cancelled = None, True
+        _count(turn, turn_outcomes(ctx, behavior), error, cancelled=cancelled)
+    await _cancel_sub_turns(ctx, course)
+    await shelf.ended(journal)
+    return error
+
+
+def _count(turn: MeteredTurn, outcomes: Counters, error: Exception | None, *, cancelled: bool) -> None:
+    """Record how a turn has ended. A cancelled turn counts as expired."""
+    if error is not None:
+        turn.outcome = "failed"
+        turn.fail(error)
+        count_error(outcomes, error)
+    elif cancelled:
+        turn.outcome = "cancelled"
+        outcomes.expired += 1
+    else:
+        turn.outcome = "done"
+        outcomes.handled += 1
+
+
+def count_error(outcomes: Counters, error: Exception) -> None:
+    """Count a turn that has failed or was refused."""
+    outcomes.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+    if isinstance(error, AgentBusError):
+        outcomes.refused += 1
+    else:
+        outcomes.failed += 1
+
+
+async def _cancel_sub_turns(ctx: Context, course: ReplayState) -> None:
+    """Cancels what a turn that has ended has left running at other agents."""
+    for turn in sorted(course.sub_turns):
+        try:
+            try:
+                await cancel(ctx, ctx._port(), turn)  # pyright: ignore[reportPrivateUsage]
+            except TurnNotFound:  # the request may still be on its way
+                await asyncio.sleep(ARRIVAL_S)
+                await cancel(ctx, ctx._port(), turn)  # pyright: ignore[reportPrivateUsage]
+        except TurnNotFound:
+            continue
+        except AgentBusError as error:
+            ctx.log.warning("a sub-turn could not be cancelled, and runs to its end", turn=turn, error=str(error))
+
+
+async def _handle(
+    ctx: TurnContext, reply: type[Message], speak: Speak, journal: TurnJournal, course: ReplayState
+) -> Exception | None:
+    """Run the handler, and store its new chunks. Return the error that ended it, if any."""
+
+    async def store(parts: AsyncIterator[Message]) -> None:
+        async for part in parts:
+            if not isinstance(part, reply):
+                raise TypeError(f"the turn has yielded a {type(part).__name__}, not a {full_name(reply)}")
+            if course.speak():
+                journal.add(PartEntry(part.SerializeToString()))
+            if journal.behind:
+                await journal.stored()
+
+    try:
+        await drive(speak(ctx), store)
+    except BaseException as raised:
+        error = failure_of(raised)
+        if error is None:
+            raise
+        return error
+    return None

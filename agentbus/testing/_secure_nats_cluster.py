@@ -1,0 +1,91 @@
+"""The nats-servers of a secure realm (see `agentbus.security`), which can be killed and restarted.
+
+This works like `Cluster`, but with the TLS settings and permissions in the realm's folder. It writes only to that
+folder, and enrols an operator identity for its own requests to the servers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from ..errors import AgentBusError, ConfigurationError
+from ..security._nkeys import KeyPair
+from ..security._node_credential_rotation import Identity
+from ..security.realm._identity_issuer import Wanted
+from ..security.realm._operator_folder import RealmFolder
+from ..transports._interface import Headers
+from ._nats_cluster import ASK_S, Cluster
+
+ASKS_AS = "cluster-probe"
+"""The node name under which the cluster sends its own requests."""
+VALID_S = 86400
+
+
+class RealmCluster(Cluster):
+    """All servers of a realm, running on this machine. Use it as an async context manager to start and stop them.
+
+    Args:
+        realm: The realm's folder, with or without ``offline/``. Its server URLs must be on loopback, as they are after
+            `create` with ``ports``.
+
+    Raises:
+        ConfigurationError: The realm has no signing key for an operator.
+    """
+
+    def __init__(self, realm: RealmFolder) -> None:
+        super().__init__(realm.state.servers, folder=realm.folder / "servers")
+        self._urls = tuple(realm.public.urls)
+        self._ports = [_port(url) for url in self._urls]
+        self._probe = (f"agentbus_{realm.public.realm}_dead", f"{realm.public.realm}.dead.>")
+        self._realm = realm
+        pair = KeyPair.create()
+        wanted = Wanted(key=pair.key, node=ASKS_AS, role="operator")
+        self._operator = realm.enroll(pair, wanted, int(time.time()), VALID_S)
+
+    def url_of(self, index: int) -> str:
+        """Return the URL of one server. Connecting to it requires an identity."""
+        return self._urls[index]
+
+    # Internals.
+
+    def _name(self, index: int) -> str:
+        return f"{self._realm.public.realm}-{index + 1}"
+
+    def _home(self, index: int) -> Path:
+        return self._realm.server(index + 1).absolute()
+
+    def _furnish(self, index: int) -> None:
+        """Do nothing, because the realm's folder already has the configuration."""
+
+    async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
+        transport = Identity(self._operator).connection(self.url_of(index))
+        answered: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+
+        def receive(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+            if not answered.done():
+                answered.set_result(json.loads(body) if body else {"error": {"description": "JetStream is not up yet"}})
+
+        try:
+            async with asyncio.timeout(ASK_S):
+                await transport.connect(timeout_s=ASK_S)
+                inbox = f"{transport.inbox}.probe"
+                transport.subscribe(inbox, receive)
+                transport.send(f"$JS.API.{call}", json.dumps(request).encode(), reply=inbox)
+                return await answered
+        except (AgentBusError, TimeoutError) as error:
+            return {"error": {"description": str(error) or "no answer"}}
+        finally:
+            await transport.close()
+
+
+def _port(url: str) -> int:
+    port = urlsplit(url).port
+    if port is None:
+        raise ConfigurationError(f"the realm's server {url!r} has no port")
+    return port
