@@ -41,7 +41,7 @@ class DelegationMixin(Sender):
         patience_s: float | None = None,
         budget: str = "",
     ) -> R:
-        """Awards a job to the agent with the best bid, and returns the result. The arguments are those of
+        """Awards a job to the agent with the best bid, and returns the result. Takes the same arguments as
         `negotiate`.
         """
         deal = await self.negotiate(

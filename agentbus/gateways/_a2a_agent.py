@@ -49,7 +49,7 @@ class A2aAgent(Agent):
 
     Questions with the same `Ask.session` continue one conversation. If the external agent asks for more input, its
     question is the answer, and the session's next `Ask` continues that task. When the caller leaves or its deadline
-    passes, the task is cancelled. This agent starts even if the server is away.
+    passes, the task is cancelled. This agent starts even if the server is down.
 
     Args:
         url: The address of the agent, below which its card is at ``/.well-known/agent-card.json``.
@@ -152,7 +152,7 @@ class A2aAgent(Agent):
 
 
 def _converted(error: Exception, agent: str, *, started: bool) -> AgentBusError:
-    """Return the error of agentbus that tells a caller whether to ask again."""
+    """Return the agentbus error that shows the caller whether a retry can help."""
     cause, server = error.__cause__, f"the A2A server of agent {agent!r}"
     status = cause.response.status_code if isinstance(cause, httpx.HTTPStatusError) else 0
     if status in (401, 403):
@@ -182,7 +182,7 @@ class _RemoteTask:
 
     @property
     def settled(self) -> bool:
-        """Whether the task will not go on by itself."""
+        """Whether the task will not continue by itself."""
         return self.state in ENDED or self.state == a2a.TaskState.TASK_STATE_INPUT_REQUIRED
 
     def read(self, event: a2a.StreamResponse) -> Iterator[Part]:

@@ -190,7 +190,7 @@ class McpHandlers:
         prompt, call.prompt = call.prompt, None
         response, key_file = (params.input_responses or {}).get("approval"), client.settings.approver_key
         if prompt is None or key_file is None or not isinstance(response, types.ElicitResult):
-            raise Refused("the call brings no decision that this client may make. Call the tool again")
+            raise Refused("the call has no decision that this client may make. Call the tool again")
         try:
             await decide(client.ctx, prompt, key_file, approved=response.action == "accept")
         except Refused:

@@ -52,12 +52,12 @@ MAX_PAGES = 100
 class McpTools(Agent):
     """Offers the tools of an external MCP server, which other agents find with ``ctx.tools(NAME)``.
 
-    The agent starts even if the server is away, and has no tools until it is connected. It reconnects by itself, and
+    The agent starts even if the server is down, and has no tools until it is connected. It reconnects by itself, and
     restarts a command that has exited or hangs. A tool whose name models do not accept gets a similar name.
 
     Args:
-        url: The address of a server that speaks Streamable HTTP.
-        command: The program and arguments of a server that speaks on standard input and output. Give `url` or this.
+        url: The address of a server that uses Streamable HTTP.
+        command: The program and arguments of a server that uses standard input and output, instead of `url`.
         headers: With `url`, the HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``.
         env: With `command`, its environment variables. It inherits only a few, such as ``PATH`` and ``HOME``.
         allow: The names of the tools to offer. By default, all tools are offered.
@@ -153,7 +153,7 @@ class McpTools(Agent):
 
     async def _result(self, call: CallTool, ctx: Context) -> str:
         if (tool := self._tools.get(call.name)) is None:
-            return FailureText(f"{call.name} was not called, because its MCP server is away: {self._problem}")
+            return FailureText(f"{call.name} was not called, because its MCP server is down: {self._problem}")
         try:
             arguments = _arguments(call.arguments)
             if rule := self._rule(call.name, tool):
@@ -181,7 +181,7 @@ class McpTools(Agent):
                 return await self._client.call_tool(tool, arguments, meta=meta)
         await self._check(self._timeout_s)
         if self._client is None:
-            raise ConnectionError(f"the MCP server is away: {self._problem}")
+            raise ConnectionError(f"the MCP server is down: {self._problem}")
         return await self._client.call_tool(tool, arguments, meta=meta)
 
     # -- the connection ------------------------------------------------------------------------------------------------

@@ -1,9 +1,9 @@
-"""Serve a web page that shows what is wrong in a realm, its nodes and conversations, and the last 24 hours.
+"""Serve a web page that shows a realm's problems, nodes and conversations, and its history of the last 24 hours.
 
 On the page you can retry or drop dead letters, cancel durable turns, and, with --key, approve or refuse calls. Open the
 link that the command prints. The link contains the access token, which is kept in AGENTBUS_HOME.
 
-In a realm with identities, the role operator sees and may do everything. This command needs the extra web.
+In a realm with identities, the role operator sees and may do everything. This command needs the web extra.
 """
 
 from __future__ import annotations

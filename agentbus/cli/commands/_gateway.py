@@ -26,7 +26,11 @@ def configure(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("agents", nargs="*", metavar="AGENT", help="the names of the agents to serve")
     add("--port", type=port, default=8000, help="the port to listen on, or 0 for any free port (default: 8000)")
-    add("--host", default="127.0.0.1", help="the address to listen on; others need --clients (default: 127.0.0.1)")
+    add(
+        "--host",
+        default="127.0.0.1",
+        help="the address to listen on; an address other than loopback needs --clients (default: 127.0.0.1)",
+    )
     add("--clients", type=Path, metavar="FILE", help="the clients file; without it, no key is needed")
     add("--new-client", metavar="NAME", help="add a client to the clients file, and print its key")
     add("--public-url", metavar="URL", help="the address that clients use, if it is a proxy or another host name")

@@ -1,7 +1,7 @@
 """Serve agents as an MCP server on standard input and output, for desktop programs.
 
-Each tool of the agents is an MCP tool, and an agent that holds conversations is the tool ask_AGENT. The agents run
-elsewhere, and may start later. Logs go to standard error. The command ends when its input ends.
+Each of the agents' tools becomes an MCP tool, and each agent that answers Ask becomes the tool ask_AGENT. The agents
+run elsewhere, and may start later. Logs go to standard error. The command ends when its input ends.
 """
 
 from __future__ import annotations

@@ -221,7 +221,7 @@ def _module(extra: str) -> ModuleType:
 def _searches(given: Any) -> tuple[str, ...]:
     texts: tuple[Any, ...] = (None,) if isinstance(given, str) or not hasattr(given, "__iter__") else tuple(given)
     if not all(isinstance(each, str) for each in texts):
-        raise DefinitionError(f'tools={shown(given)} is not a list of search texts. Write tools=["shop"]')
+        raise DefinitionError(f'tools={shown(given)} is not a list of search terms. Write tools=["shop"]')
     return texts
 
 

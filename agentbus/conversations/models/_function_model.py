@@ -54,7 +54,7 @@ class FunctionModel:
                     yield piece
                 else:
                     name = name_of(self._function)
-                    raise ConfigurationError(f"{name} produced {shown(piece)}. Yield or return a text or a tool call")
+                    raise ConfigurationError(f"{name} produced {shown(piece)}. Yield or return a string or a tool call")
 
 
 def check(function: Function) -> None:

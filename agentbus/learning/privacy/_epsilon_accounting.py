@@ -44,7 +44,7 @@ def epsilon(*, sample: float, sigma: float, rounds: int, delta: float) -> float:
 def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) -> float:
     """Return the epsilon of several groups of rounds together. Each group is ``(sigma, sample, rounds)``.
 
-    The arguments and errors are those of `epsilon`. One round without noise makes the result infinite.
+    See `epsilon` for the arguments and errors. One round without noise makes the result infinite.
     """
     _, delta, _ = _checked(0.0, delta, 0)
     checked = [(_checked_sigma(sigma), *_checked(sample, delta, rounds)) for sigma, sample, rounds in releases]
@@ -69,7 +69,7 @@ def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) ->
 def sigma_for(wanted: float, *, sample: float, rounds: int, delta: float) -> float:
     """Return the smallest sigma whose `epsilon` is at most `wanted`, to within 0.1%.
 
-    The other arguments and the errors are those of `epsilon`.
+    See `epsilon` for the other arguments and the errors.
     """
     wanted = number("sigma_for: epsilon", wanted)
     if not 0 < wanted < inf:

@@ -136,7 +136,7 @@ class Dashboard:
         action = self._actions.by_name.get(request.path_params["name"])
         if action is None:
             allowed = ", ".join(self._actions.by_name) or "none"
-            raise HTTPException(403, f"--read-only, --key or the role rule this action out. Allowed actions: {allowed}")
+            raise HTTPException(403, f"--read-only, --key or the role forbids this action. Allowed actions: {allowed}")
         try:
             body: object = await request.json()
         except ValueError:

@@ -114,7 +114,7 @@ class MessageTemplates(Generic[M]):
         make: builds a message from JSON text. It may raise `UsageError`.
 
     Raises:
-        UsageError: a text is not a valid message. The error names the line.
+        UsageError: a line is not a valid message. The error names the line.
     """
 
     def __init__(self, texts: Sequence[MessageText], make: Callable[[str], M]) -> None:

@@ -7,7 +7,7 @@ For a message, the command prints a tree that starts with the first message of t
 messages that its handler sent. For a job, it shows which agents bid or refused, which agent won, and why.
 
 Each node remembers its last 16,384 requests, replies and durable events, and the same number of bidding decisions,
-until it stops. For any other message, the tree shows only the ID, the replies and the effects.
+until it stops. If no node remembers a message, the tree shows only its ID, its replies and the messages that it caused.
 """
 
 from __future__ import annotations
