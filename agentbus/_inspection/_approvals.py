@@ -73,7 +73,7 @@ def by_urgency(desks: Iterable[WaitingReply]) -> list[ListedCall]:
 def only_call(desks: Iterable[WaitingReply], call_id: str, listing: str) -> ListedCall:
     """Return the call with this ID. Raises `Refused` if it is missing, ambiguous or incomplete.
 
-    `listing` tells the user how to list the calls, as in ``Run agentbus approve ls``.
+    `listing` shows the user how to list the calls, as in ``Run agentbus approve ls``.
     """
     found = [each for each in by_urgency(desks) if each.call.id == call_id]
     if not found:

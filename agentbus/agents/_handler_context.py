@@ -34,7 +34,7 @@ class Delivery:
     Attributes:
         attempt: the number of this attempt. It is 1 for live messages. Above 1, a handler may have started the event
             before.
-        last: whether a defect in the handler would turn the event into a dead letter.
+        last: whether a bug in the handler would turn the event into a dead letter.
         sequence: the event's sequence number in its stream, or 0 for live messages.
         number: the position of the frame, from 1, among the frames that the sender has sent to this subject since it
             started. It is 0 if frames are not signed.

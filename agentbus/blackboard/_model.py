@@ -11,7 +11,7 @@ from ._crdt import Item, Value
 
 
 class PacketKind(IntEnum):
-    """The purpose of a packet; the numbers are those of the protocol."""
+    """The purpose of a packet; the numbers come from the protocol."""
 
     BEAT = 1
     BUCKETS = 2

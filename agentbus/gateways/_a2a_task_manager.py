@@ -5,7 +5,7 @@ hour beyond its turn, so the whole task is stored when it ends. The process that
 usually does that. If the owner is gone, any process does it: when a client asks for the task, or in a periodic sweep.
 A process that owns tasks renews a key with a short TTL, by which the others know that it is alive.
 
-The keys start with the gateway's name and ``.tasks``, and go on with ``open.CLIENT.AGENT.HASH``,
+The keys start with the gateway's name and ``.tasks``, and continue with ``open.CLIENT.AGENT.HASH``,
 ``ended.CLIENT.AGENT.HASH`` or ``owners.EPOCH``. A client can therefore reach only its own tasks.
 """
 
@@ -75,7 +75,7 @@ class TaskManager:
         self._spawn(self._repeat(self._sweep, SWEEP_S), "sweep")
 
     async def aclose(self) -> None:
-        """Stop following the turns. Durable turns go on, and the tasks of other turns fail."""
+        """Stop following the turns. Durable turns continue, and the tasks of other turns fail."""
         self._closing = True
         for work in self._background:
             work.cancel()
@@ -264,7 +264,7 @@ class TaskManager:
             await bucket.commit([ended, Delete(f"{self._prefix}.open.{key}", ttl_s=OWNER_S)])
 
     async def _end(self, key: str, task: LiveTask, error: Exception | None) -> None:
-        """Store the end of a task, and only then tell its readers. A cancellation does not interrupt this."""
+        """Store the end of a task, and only then notify its readers. A cancellation does not interrupt this."""
 
         async def store() -> None:
             status = final_status(error)

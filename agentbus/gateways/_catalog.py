@@ -38,7 +38,7 @@ class Catalog:
     """Asks agents for their descriptions. Concurrent requests for one agent share one query.
 
     Attributes:
-        known: The latest entry of each agent that has ever answered, even if the agent is away.
+        known: The latest entry of each agent that has ever answered, even if the agent has stopped.
     """
 
     def __init__(self, ctx: Context) -> None:

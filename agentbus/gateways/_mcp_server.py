@@ -92,7 +92,7 @@ class McpHandlers:
         return [tool.listed for tool in self._tools().values() if tool.agent in running]
 
     def _tools(self) -> dict[str, ServedTool]:
-        """The client's tools. Agents that are away count too, so that their absence renames no tool."""
+        """The client's tools. Stopped agents count too, so that their absence renames no tool."""
         agents, known = self._client().agents, self._catalog.known
         entries = {agent: known[agent] for agent in agents if agent in known}
         if agents not in self._named or self._named[agents][0] != entries:

@@ -78,7 +78,7 @@ async def compute(
             results, and then checks random chunks, down to one in twenty.
         fuel: The most instructions for one chunk, roughly.
         memory: The most bytes of memory for one chunk.
-        record: The number of right results of each provider. It is updated, so pass it to the next job too.
+        record: The number of correct results of each provider. It is updated, so pass it to the next job too.
         timeout_s: The time after which one run counts as failed.
         payments: As for `hire`.
 

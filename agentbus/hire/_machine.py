@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 V = TypeVar("V", bound=Hashable)
 
 TRUSTED = 10
-"""The number of right results after which only a sample of a provider's results is checked."""
+"""The number of correct results after which only a sample of a provider's results is checked."""
 LEAST_SHARE = 1 / 20
 STRAGGLER = 3.0
 """A run that takes this many times the median is also given to another provider."""

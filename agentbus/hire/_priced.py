@@ -27,7 +27,7 @@ def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000)
     """Put a price on an `@rpc` method, or on the answers of a `Hosted` agent or a `Model`: ``priced(...)(agent)``.
 
     Buyers call the behavior on a tab (see `hire`), and other requests get `Refused`. The agent's attribute `payments`
-    says how it is paid. By default, that is the escrow account of the agent's name, which must exist when its
+    sets how it is paid. By default, that is the escrow account of the agent's name, which must exist when its
     `@on_start` methods have run.
 
     Args:

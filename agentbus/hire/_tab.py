@@ -401,7 +401,7 @@ class TabAnswer(Generic[R]):
             self._answer._port.bus.loop.call_soon_threadsafe(self._answer._reading.put, (None, None, error))
 
     async def _leave(self, *, report: bool) -> None:
-        """End the call. With `report`, the seller is told at once, because it may have charged for further parts."""
+        """End the call. With `report`, notify the seller at once, because it may have charged for further parts."""
         tab, self._on = self._on, None
         if tab is None or self._answer is None:
             return

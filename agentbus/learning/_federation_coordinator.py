@@ -189,7 +189,7 @@ class Federation:
         """Train for `count` rounds, and yield each round when it is over.
 
         If the same program has left an unfinished run, this call continues that run. If another coordinator of this
-        name is at work, this call stands by. It takes over if that coordinator dies, and otherwise ends with the same
+        name is active, this call stands by. It takes over if that coordinator dies, and otherwise ends with the same
         weights. Use `until` to end a run early, because leaving the loop leaves the run unfinished.
 
         A further call starts from the present weights and the present state of the server optimizer, and may have

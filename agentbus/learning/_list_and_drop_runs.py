@@ -20,7 +20,7 @@ class SavedRun:
 
     Attributes:
         name: the federation's name.
-        state: ``"running"`` while a coordinator is at work, otherwise ``"interrupted"`` or ``"finished"``.
+        state: ``"running"`` while a coordinator is active, otherwise ``"interrupted"`` or ``"finished"``.
         round: the last round that was saved.
         settings: the `rule`, `server`, `sample` and `privacy` of the run; empty for a run of version 0.1.
         plan: the plan of the last call of `Federation.rounds` in JSON; empty if it is unknown or very long.
@@ -59,7 +59,7 @@ async def drop_run(node: Node, name: str) -> SavedRun:
 
     Raises:
         ConfigurationError: the federation has no saved run.
-        Busy: a coordinator of the federation is at work.
+        Busy: a coordinator of the federation is active.
         Unauthorized: the realm has identities, and the node is not enrolled for an agent of the federation's name.
     """
     async with CoordinatorFailover(node, name) as post:

@@ -41,7 +41,7 @@ class Report:
             all.
         agreed: The size of the largest checkpoint with which the log agrees, among those given and the witnessed one in
             its folder; 0 without one.
-        witnessed: The same, when cosignatures were verified; else 0.
+        witnessed: Equal to `agreed` if cosignatures were verified, and otherwise 0.
     """
 
     checkpoint: Checkpoint | None
@@ -72,7 +72,7 @@ def verify(
             signature is verified, so anybody may have rewritten the files.
         checkpoints: Notes that witnesses hold of this log.
         quorum: How many witnesses must have cosigned the witnessed checkpoint in the folder; by default all whose keys
-            are given. A checkpoint in `checkpoints` needs one at least.
+            are given. A checkpoint in `checkpoints` needs at least one.
     """
     return _Audit(folder, list(keys), quorum).run(checkpoints)
 

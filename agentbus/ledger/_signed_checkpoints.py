@@ -86,7 +86,7 @@ class NoteSignature:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A text and its signatures.
+    """A signed note, which consists of text and its signatures.
 
     Attributes:
         text: The signed text, which ends with a newline.

@@ -68,7 +68,7 @@ class Witness(Agent):
         return self._cosigned.get(origin)
 
     def evidence(self, origin: str) -> list[Evidence]:
-        """The evidence of contradicting checkpoints, forks first."""
+        """Return the evidence of conflicting checkpoints, forks first."""
         found = [(_EVIDENCE.index(key[1]), key[2], one) for key, one in self._evidence.items() if key[0] == origin]
         return [one for _, _, one in sorted(found, key=lambda each: each[:2])]
 

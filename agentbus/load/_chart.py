@@ -26,7 +26,7 @@ def page(title: str, about: str, sections: Iterable[str]) -> str:
 
 
 def section(heading: str, text: str, chart: str) -> str:
-    """Return the HTML of a chart with its heading, and with a text that explains its colours."""
+    """Return the HTML of a chart with its heading, and with a caption that explains its colours."""
     canvas = _canvas(heading)
     canvas.paste(chart)
     explanation = f"<p>{escape(text)}</p>" if text else ""

@@ -39,8 +39,8 @@ class ReputationConfig:
             praises itself multiplies the trust from outside by ``1 / alpha`` at most. With PageRank's 0.15, spies make
             the result worse than choosing at random; with 0.5 it is better (``bench.market``). A greater value gives
             more work to the pre-trusted agents.
-        half_life_s: the time after which a rating counts half, seconds. Infinite: always fully.
-        tolerance: the change by an iteration (sum of differences) at which the computation ends. Trust is then within
+        half_life_s: the time after which a rating counts half, seconds. If infinite, ratings never decay.
+        tolerance: the computation ends when an iteration changes less than this in total. Trust is then within
             ``tolerance / alpha`` of the exact value.
     """
 

@@ -86,7 +86,7 @@ class Demand:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """Event: a provider offers to do the work, at this price of a unit."""
+    """Event: a provider offers to do the work at this price per unit."""
 
     demand: str
     provider: str

@@ -87,7 +87,7 @@ class Swim:
 
     @property
     def over(self) -> bool:
-        """Whether this node is silent for good, because it has left or was replaced."""
+        """Whether this node has stopped sending, because it has left or was replaced."""
         return self.beliefs.over
 
     def start(self, now: float) -> list[Effect]:

@@ -94,7 +94,7 @@ class HandlerTask:
     """A worker's task, and the request that the task is handling.
 
     A task handles many requests in turn. This class cancels only the current handler, and withdraws the cancellation
-    afterwards, so that the task can go on.
+    afterwards, so that the task can continue.
 
     Attributes:
         rang: Whether the handler was cancelled because its deadline passed or its caller stopped waiting.

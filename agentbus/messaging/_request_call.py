@@ -290,7 +290,7 @@ def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> boo
     """Continue a call from the journal, if `error` only means that the process serving a durable turn is lost.
 
     Returns:
-        Whether the call goes on, so that the error must not end it.
+        Whether the call continues, so that the error must not end it.
     """
     if responder.resumed is not None:
         return True

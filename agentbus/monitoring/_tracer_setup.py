@@ -48,7 +48,7 @@ def default_provider() -> TracerProvider:
 
 
 def _shut_down_at_exit(provider: TracerProvider) -> None:
-    """Limit the shutdown to `EXIT_S`. The SDK's own would delay the exit by up to 30 s while the collector is away."""
+    """Limit the shutdown to `EXIT_S`. The SDK's own would delay the exit by up to 30 s if the collector is down."""
     exiting = threading.Event()
 
     def shut_down() -> None:

@@ -39,7 +39,7 @@ def json_text(
     ensure_ascii: bool = False,
     default: Callable[[Any], Any] | None = None,
 ) -> str:
-    """Return valid JSON that is safe to print and parses to the same strings. The options are those of `json.dumps`.
+    """Return valid JSON that is safe to print and parses to the same strings. See `json.dumps` for the options.
 
     NaN and the infinities become the strings ``"NaN"``, ``"Infinity"`` and ``"-Infinity"``, as in protobuf's JSON
     mapping. The result is ASCII if standard output cannot encode it otherwise.

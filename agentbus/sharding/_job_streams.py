@@ -144,7 +144,7 @@ class Journal:
         return stored.sequence
 
     async def attest(self, shard: int, attest: Attest) -> None:
-        """Stores an attestation, which says that a segment is right."""
+        """Store an attestation, which states that a segment is correct."""
         await self._transport.store(
             f"{self._root}.ok.{shard}.{attest.by.name}",
             encode(attest),

@@ -62,7 +62,7 @@ class StreamLimits:
         duplicate_window_s: The number of seconds for which message ids are deduplicated, at least 0.1.
         replicas: The number of replicas in a cluster, from 1 to 5.
         shrink: Whether these limits may make an existing stream lose messages or replicas. By default, the stream keeps
-            those of its own limits that are higher.
+            any existing limit that is higher.
     """
 
     max_bytes: int = default(256 << 20)
@@ -89,7 +89,7 @@ class StreamSpec:
         refuse_when_full: Whether a full stream rejects new messages with `StorageFailed` instead of dropping the
             oldest.
         shrink: Whether `limits` and `per_subject` may make an existing stream lose messages or replicas. If False, the
-            stream keeps those of its own limits that are higher.
+            stream keeps any existing limit that is higher.
         revision: The revision of agentbus's settings for this stream, which is stored with the stream.
         revised: Limits that are applied once to a stream of a lower revision, even if its limits were customized.
     """

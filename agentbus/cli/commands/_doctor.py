@@ -138,7 +138,7 @@ async def _check_streams(
 ) -> AsyncIterator[Diagnosis]:
     """Compare streams with their specs. `starter` is the program that creates and updates the streams.
 
-    `push` tells how to push a realm with identities, and is empty for other realms.
+    `push` explains how to push a realm with identities, and is empty for other realms.
     """
     start = f"Start or restart {starter}."
     configs: dict[str, dict[str, Any]] = {}

@@ -27,9 +27,9 @@ class Verification:
         size: their bytes.
         damaged_blocks: how many of them were changed, missing or unreadable.
         damaged: the content that lacks intact blocks. Each item has its address in ``root``.
-        unknown: bytes in the store's data files that the index does not know.
+        unknown: bytes in the store's data files that the index does not list.
         stale_index: whether the index is older than the data.
-        recovered: the content that a repair has taken back.
+        recovered: the content that a repair has recovered.
     """
 
     blocks: int

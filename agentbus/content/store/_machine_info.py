@@ -32,7 +32,7 @@ def machine() -> str:
 
 
 def location(folder: Path) -> tuple[str, str]:
-    """Two digests that tell a folder from its copies, also from those in a copied disk image.
+    """Two digests that distinguish a folder from its copies, even in a copied disk image.
 
     The first digest is exact, but changes when the machine restarts. The second digest survives a restart, and relies
     on the network adapters, because an image may include the host name and the machine id.

@@ -150,7 +150,7 @@ def piece_subject(start: str, number: int, size: int | None) -> str:
 
     Args:
         start: The receiver's inbox and token.
-        number: The number of the piece. 0 tells a slow receiver to leave the multicast.
+        number: The number of the piece. 0 orders a slow receiver to leave the multicast.
         size: The size of the block, or None if the holder lacks or refuses the block.
     """
     return f"{start}_{number}_{'' if size is None else size}"

@@ -57,7 +57,7 @@ class Hosted(Agent):
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
         name: The name on the bus. The default is the agent's own name in kebab case, or ``hosted`` if it has none.
-        tools: Searches for the tools of other agents, as for `Context.tools`. A graph needs `langchain_tools` instead.
+        tools: Search terms for other agents' tools, as for `Context.tools`. A graph needs `langchain_tools` instead.
         deps: A function or coroutine function of ``(ask, ctx)``. Its result becomes the framework's dependencies,
             context or configuration.
         budget: Pays for each model call. A call that could cost more than is left is not made.
@@ -178,7 +178,7 @@ async def langchain_tools(*searches: str, node: Node | None = None) -> list[Base
     """Return the tools of other agents as LangChain tools, for a graph that `Hosted` will run.
 
     Args:
-        searches: Search texts, as for `Context.tools`. Without any, all tools are returned.
+        searches: Search terms, as for `Context.tools`. Without any, all tools are returned.
         node: The node that searches. By default, a temporary node connects to the default broker.
 
     Raises:

@@ -167,7 +167,7 @@ class _Length:
         self._in_word = False
 
     def add(self, text: str, unseen: int, overhead: int, *, finished: bool) -> None:
-        """Counts a chunk. Raises `AnswerCutOff` if the answer goes on although it was over a limit before."""
+        """Counts a chunk. Raises `AnswerCutOff` if the answer continues although it was over a limit before."""
         size, longest = len(text.encode()) + unseen, self._longest
         if self._received > MOST_BYTES:
             raise AnswerCutOff(f"the model's answer did not end within {MOST_BYTES >> 20} MiB, and was cut off")

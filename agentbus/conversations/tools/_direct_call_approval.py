@@ -18,7 +18,7 @@ from typing import Any, TypeAlias
 from ._tool_spec import ToolSpec
 
 Gate: TypeAlias = Callable[[ToolSpec, Mapping[str, Any], bool], "Future[str | None]"]
-"""Takes a tool, its arguments, and whether the caller blocks. The result is None, or a text to return instead."""
+"""Takes a tool, its arguments, and whether the caller blocks. The result is None, or a string to return instead."""
 
 GATE: ContextVar[Gate | None] = ContextVar("agentbus_approval_gate", default=None)
 _approved: ContextVar[ToolSpec | None] = ContextVar("agentbus_approved_tool", default=None)

@@ -103,7 +103,7 @@ def wanted(ctx: Context, text: str = "") -> Sequence[ToolQuery]:
 
 
 async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
-    """Return the tools of other agents that match a search text, or all tools if the text is empty.
+    """Return the tools of other agents that match the search terms, or all tools if the text is empty.
 
     Each word of the text must be a prefix of a word in the tool's name, tags or description, or in its agent's name or
     description. The first search of a node takes half a second, and later searches take 50 ms. The search waits up to a

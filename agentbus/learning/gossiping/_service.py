@@ -34,7 +34,7 @@ class Gossip(Agent):
 
     Args:
         learner: the learner whose `fit` trains the model.
-        start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays do not travel, and
+        start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays are not sent, and
             the other arrays may have up to 64 MiB.
         graph: the topology: `exponential()` (the default), `ring()`, `complete()` or `links(...)`.
         rounds: the number of rounds, which must be the same on each machine.

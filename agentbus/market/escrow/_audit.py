@@ -61,7 +61,7 @@ class Audit:
 
 
 class Auditor:
-    """Audits the stored messages, in the order of the stream. Pure.
+    """Audits the stored messages, in the order of the stream. It does no I/O.
 
     The rules must allow each transaction at its place, with the same entries, and the accounts and holds must be the
     result of all transactions.

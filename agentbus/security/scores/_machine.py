@@ -65,7 +65,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScoreConfig:
-    """Counters and thresholds of peer scores. Names in brackets are those of GossipSub v1.1.
+    """Counters and thresholds of peer scores. Names in brackets come from GossipSub v1.1.
 
     The score of a key is ``min(kept_cap, sum over topics of weight * kept) + sum over topics of weight * (broken +
     invalid + flood) + forged + siblings``. An unknown key has 0.
@@ -79,7 +79,7 @@ class ScoreConfig:
             than 1 s.
         forged: Frames in the key's name that the key did not sign. Anybody can forge them, so they must never push a
             key below a threshold. ``forged.most >= gossip`` is checked.
-        siblings: The identities of the key's sponsor, including the key itself (P6, squared beyond what is free). This
+        siblings: The identities with the same sponsor, including the key itself (P6, squared beyond what is free). This
             is off by default. Enable it with a limit, as in ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0,
             free=8.0, power=2)``. It never decays, so `lifetime_s` is not used.
         kept_cap: The most that kept promises add, so that nobody can save up for an attack.
