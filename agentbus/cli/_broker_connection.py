@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from agentbus._inspection._queries import CommandConnection
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._node_identity_interface import NodeIdentity
 from agentbus.transports import open_transport
@@ -59,7 +59,7 @@ async def linked(
     Raises:
         UnknownScheme, NotConnected, Unauthorized, ServerFailed, SubjectError.
     """
-    logs.configure("error")
+    configure_logs("error")
     name = own_name()
     transport = identity.connection(url) if identity else open_transport(url, name=name)
     if identity is not None:
@@ -75,7 +75,7 @@ async def linked(
 @asynccontextmanager
 async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
     """Run a node without agents for one command, in the realm of its arguments or its identity."""
-    logs.configure("error")
+    configure_logs("error")
     realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
     node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)
     await node.start(timeout_s=START_S)

@@ -16,7 +16,7 @@ from agentbus._inspection._queries import unfinished
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.transports._interface import LinkState
 
@@ -63,7 +63,7 @@ class _Request(StreamingCall):
 @asynccontextmanager
 async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[RequesterNode]:
     """Run a requester node for the duration of the block. Raises the errors of `Node.start`."""
-    logs.configure("error")
+    configure_logs("error")
     node = RequesterNode(arguments, name)
     await node.start(timeout_s=connect_s(node.transport))
     try:

@@ -112,16 +112,17 @@ def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int
             {"name": spec.name, **_place(info, full_name(spec.type)), **_counts(statistics.behaviors[spec.name])}
             for spec in info.behaviors.rpc
         ]
-        body["data"] = {
+        data: dict[str, object] = {
             "restarts": statistics.restarts,
             "queued": statistics.queued,
             "behaviors": {name: _counts(counters) for name, counters in statistics.behaviors.items()},
         }
         for key in ("tools", "models", "durables"):
             if counted := getattr(statistics, key):
-                body["data"][key] = {name: asdict(counters) for name, counters in counted.items()}
+                data[key] = {name: asdict(counters) for name, counters in counted.items()}
         if statistics.turns:
-            body["data"]["turns"] = [asdict(turn) for turn in statistics.turns]
+            data["turns"] = [asdict(turn) for turn in statistics.turns]
+        body["data"] = data
     return json.dumps(body).encode()
 
 

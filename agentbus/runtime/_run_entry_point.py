@@ -12,7 +12,7 @@ from .. import _upward as upward
 from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
-from ..observability import _log_setup as logs
+from ..observability._log_setup import configure as configure_logs
 from ._agent_registry import check_agent
 from ._duplicate_agent_detection import warn_of_duplicates
 from ._node import Node
@@ -51,7 +51,7 @@ def run(
     for agent in agents:
         check_agent(agent, "run(...)")
     _check_no_loop()
-    logs.configure()
+    configure_logs()
 
     async def main() -> None:
         node = Node(url, realm=realm, name=name, identity=identity, agents=agents)

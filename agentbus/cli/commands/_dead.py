@@ -29,7 +29,7 @@ from agentbus.declared._type_description_replies import DescribeTypes, TypeDescr
 from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
 from agentbus.messaging._inbound_message import is_json
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 
 from .. import _output as output
@@ -173,7 +173,7 @@ async def drop(arguments: Namespace) -> None:
 
 @asynccontextmanager
 async def _node(arguments: Namespace) -> AsyncGenerator[Node]:
-    logs.configure("error")
+    configure_logs("error")
     realm = None if arguments.identity else arguments.realm
     name = None if arguments.identity else own_name()
     node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)

@@ -24,7 +24,7 @@ from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.messaging._durable_stream_monitor import removal_command, set_by_older_node
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._realm_event_history import history_spec
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
@@ -107,7 +107,7 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnos
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as, server_drift
 
-    logs.configure("error")
+    configure_logs("error")
     if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
         folder /= "realm"  # the data folder of `agentbus server --secure`
     realm, now_s = RealmFolder(folder), int(time())

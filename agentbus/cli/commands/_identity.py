@@ -21,7 +21,7 @@ from time import time
 from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 
 from .._common_options import Subcommand, add_subcommands, tell, whole_seconds
@@ -358,7 +358,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
         token=read_token(arguments.token)[0] if arguments.token else None,
     )
 
-    logs.configure("error")
+    configure_logs("error")
     keep()
 
     def tell_of(puzzle: Challenge) -> None:
@@ -379,7 +379,7 @@ def _rotate(arguments: Namespace) -> int:
     from agentbus.security._node_credential_rotation import Identity
 
     held, fresh = Credentials.load(arguments.file), KeyPair.create()
-    logs.configure("error")
+    configure_logs("error")
 
     async def ask() -> Credentials:
         async with Node(identity=Identity(held)) as node:

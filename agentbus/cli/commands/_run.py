@@ -19,7 +19,7 @@ from typing import Any
 from agentbus._subjects import check_name
 from agentbus.agents._agent import Agent, default_name_of
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
@@ -80,7 +80,7 @@ def _address(text: str) -> tuple[str, int]:
 def execute(arguments: Namespace) -> int:
 
     form = FORMATS[arguments.log_format]
-    logs.configure(arguments.log_level, json=True if form is None and arguments.json else form)
+    configure_logs(arguments.log_level, json=True if form is None and arguments.json else form)
     agents = make_agents(arguments.agents, arguments.name, arguments.set)
     if arguments.monitor is not None:
         from agentbus.monitoring import Monitor

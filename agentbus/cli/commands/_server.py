@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from agentbus.errors import ServerFailed
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
@@ -229,7 +229,7 @@ async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.security.realm._operator_folder import ENROLLER
     from agentbus.security.realm._server_process import serve_realm
 
-    logs.configure("warning")
+    configure_logs("warning")
 
     async def run() -> None:
         async with serve_realm(

@@ -10,11 +10,12 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
+import agentbus.content.store._tree_table as trees
+
 from ...errors import Closed, ContentFailed, ContentStoreFull
 from .._cid import Buffer, Cid
 from . import _disk_space, _machine_info, _provenance_table
 from . import _garbage_collection as collecting
-from . import _tree_table as trees
 from ._content_removal import Removal, withdraw, withdrawn
 from ._disk_space import DiskReserve
 from ._eviction import AccessTimes, Evictor

@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from threading import Lock
 
+import agentbus.content.store._tree_table as trees
+
 from ...errors import ContentFailed
 from .._cid import Buffer, Cid
-from . import _tree_table as trees
 from ._garbage_collection import sweep
 from ._index import Index
 from ._process_leases import StoreLeases

@@ -12,10 +12,11 @@ from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 
+import agentbus.content.store._tree_table as trees
+
 from ...errors import ContentInvalid
 from .._cid import DAG_PB, RAW, Cid, cid_of
 from .._dag_pb import DagLink, decode_node, links
-from . import _tree_table as trees
 from ._block_carving import CarvedBlock, Carver
 from ._content_removal import REMOVED
 from ._garbage_collection import sweep

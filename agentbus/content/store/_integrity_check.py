@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
-from . import _tree_table as trees
+import agentbus.content.store._tree_table as trees
+
 from ._garbage_collection import forget
 from ._index import Index
 from ._index_recovery import Recovery, is_interrupted, unknown_bytes

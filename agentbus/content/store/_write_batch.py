@@ -12,8 +12,9 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+import agentbus.content.store._tree_table as trees
+
 from ...errors import ContentFailed
-from . import _tree_table as trees
 from ._index import BLOCK_ID, FIND, Index
 from ._segments import BlockLocation, Descriptor, Segment, Segments
 

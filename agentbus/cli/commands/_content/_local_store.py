@@ -20,7 +20,7 @@ from agentbus.content._save_to_disk import stoppable
 from agentbus.content._store_location_and_limit import content_folder, content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
 
@@ -180,5 +180,5 @@ def with_node(
                     f"{node.subjects.realm!r}, or `agentbus content serve --members`"
                 ) from None
 
-    logs.configure("error")
+    configure_logs("error")
     return asyncio.run(run())

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 
 from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
 
@@ -19,7 +19,7 @@ from ._local_store import opened
 
 def run(arguments: Namespace) -> int:
     """Serve until SIGTERM or Ctrl-C."""
-    logs.configure("warning")
+    configure_logs("warning")
     with opened() as store:
         asyncio.run(_run(arguments, store))
     return 0

@@ -12,7 +12,7 @@ from pathlib import Path
 from time import time
 
 from agentbus.errors import AgentBusError
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import Subcommand, add_subcommands, count, port, tell, whole_seconds
 from ..._error_output import UsageError
@@ -169,7 +169,7 @@ def _renew(arguments: Namespace) -> int:
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import reload
 
-    logs.configure("error")
+    configure_logs("error")
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     before = RealmFolder(arguments.folder)  # Running servers are still reached with the old settings.

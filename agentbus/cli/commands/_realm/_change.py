@@ -8,7 +8,7 @@ from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
 
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import count, tell
 from ..._error_output import UsageError
@@ -132,7 +132,7 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
 
     from agentbus.security.realm._stream_migration_to_cluster import grow
 
-    logs.configure("error")
+    configure_logs("error")
     streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
     servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
     tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from agentbus.errors import NotConnected
-from agentbus.observability import _log_setup as logs
+from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
 
 from ..._output import note
@@ -20,7 +20,7 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
 
     from agentbus.security.realm import _server_push_and_drift as pushing
 
-    logs.configure("error")
+    configure_logs("error")
     try:
         asyncio.run(pushing.take_over(realm, now_s))
     except NotConnected:  # The later push reports the cause.
@@ -39,7 +39,7 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
 
     from agentbus.security.realm._server_push_and_drift import push, untold
 
-    logs.configure("error")
+    configure_logs("error")
     command = shell_command("agentbus", "realm", "push", realm.folder)
     try:
         told = asyncio.run(push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=not saved))
