@@ -358,11 +358,13 @@ class EscrowRefused(Refused):
 
     Attributes:
         reason: The cause, as a value of `agentbus.market.Reason`.
+        results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
     """
 
     def __init__(self, text: str = "", *, reason: str = "") -> None:
         super().__init__(text)
         self.reason = reason
+        self.results: dict[int, bytes] = {}
 
 
 class UnknownTab(Refused):
@@ -503,6 +505,7 @@ class AllFailed(RequestFailed):
 
     Attributes:
         failures: The error of each winner by agent name, in the order of the awards.
+        results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
     """
 
     retryable = True
@@ -510,6 +513,7 @@ class AllFailed(RequestFailed):
     def __init__(self, text: str = "", *, failures: Mapping[str, AgentBusError] | None = None) -> None:
         super().__init__(text)
         self.failures = dict(failures or {})
+        self.results: dict[int, bytes] = {}
 
 
 class PayloadTooLarge(AgentBusError, ValueError):

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from .._backoff import backoff_s
-from .._validation import check_bytes, shown
+from .._subjects import check_name
+from .._validation import check_bytes, listed, number, shown
 from ..agents._handler_context import Context
 from ..errors import (
     AgentBusError,
@@ -22,6 +23,7 @@ from ..errors import (
     Refused,
     TooFewReplies,
 )
+from ..market._model import Reason
 from ..messaging._serialization import clip
 from ..runtime._node import Node
 from ._codec import ChunkResult, RunChunk
@@ -64,10 +66,13 @@ async def compute(
     fuel: int = FUEL,
     memory: int = MEMORY,
     record: MutableMapping[str, int] | None = None,
+    providers: Iterable[str] | None = None,
     timeout_s: float = 300.0,
     payments: Payments | None = None,
 ) -> Job:
     """Run a program once for each chunk at the realm's `Provider` agents, check the results, and pay.
+
+    If a job ends with `BudgetExceeded`, `AllFailed` or `EscrowRefused`, the error's `results` has the checked results.
 
     Args:
         speaker: The buyer.
@@ -79,11 +84,12 @@ async def compute(
         fuel: The most instructions for one chunk, roughly.
         memory: The most bytes of memory for one chunk.
         record: The number of correct results of each provider. It is updated, so pass it to the next job too.
+        providers: The names of the only providers that may get chunks. By default, all that answer within a second.
         timeout_s: The time after which one run counts as failed.
         payments: As for `hire`.
 
     Raises:
-        BudgetExceeded: `limit` cannot pay for each chunk once, or was reached later. `results` has the checked results.
+        BudgetExceeded: `limit` cannot pay for each chunk once, or was reached later.
         AllFailed: Two providers report the same trap, or no two providers can deliver equal results for a chunk.
         TooFewReplies: Fewer than two providers are running.
         ContentNotFound: No node has the program.
@@ -95,12 +101,16 @@ async def compute(
         raise ConfigurationError(f"check={shown(check)} is invalid. Use 'all' or 'adaptive'")
     if not isinstance(address, str):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise ConfigurationError(f"{shown(address)} is not an address. Pass the result of `node.content.put(program)`")
+    if not number("timeout_s", timeout_s) > 0:
+        raise ConfigurationError(f"timeout_s={shown(timeout_s)} is invalid. Use seconds above 0")
+    _check_record(record)
+    names = None if providers is None else _names(providers)
     template = RunChunk(program=address, fuel=check_amount("fuel", fuel, 1), memory=check_amount("memory", memory, 1))
     inputs = _checked(chunks)
     if not inputs:
         return Job(results=[], runs=0, cheats=[], paid=0)
     async with speaker.content.open(address):
-        found = await _providers(speaker, len(inputs), limit)
+        found = await _providers(speaker, names, len(inputs), limit)
     job = CheckedJob[Outcome](
         len(inputs),
         {name: _price(listing) for name, listing in found.items()},
@@ -112,6 +122,9 @@ async def compute(
     tabs = {name: Tab(speaker, listing, limit, payments) for name, listing in found.items()}
     try:
         await _JobRunner(job, tabs, template, inputs, timeout_s).run()
+    except (AllFailed, BudgetExceeded, EscrowRefused) as error:
+        error.results = _checked_results(job)
+        raise
     finally:
         closed = await asyncio.gather(*(tab._close() for tab in tabs.values()), return_exceptions=True)
     for name, error in zip(tabs, closed, strict=True):
@@ -132,18 +145,53 @@ def _checked(chunks: Iterable[bytes]) -> list[bytes]:
     return [bytes(chunk) for chunk in inputs]
 
 
+def _check_record(record: MutableMapping[str, int] | None) -> None:
+    if record is None:
+        return
+    if not isinstance(record, MutableMapping) or not all(isinstance(each, int) for each in record.values()):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise ConfigurationError(f"record={shown(record)} is invalid. Use {{}}, or the dictionary of an earlier job")
+
+
+def _names(providers: Iterable[str]) -> list[str]:
+    given = None if isinstance(providers, str) else listed(providers)
+    if given is None or not all(isinstance(name, str) for name in given):
+        raise ConfigurationError(f"providers={shown(providers)} is invalid. Use a list of agent names")
+    names = list(dict.fromkeys(map(str, given)))
+    for name in names:
+        check_name(name, "provider")
+    return names
+
+
+def _checked_results(job: CheckedJob[Outcome]) -> dict[int, bytes]:
+    agreed = ((index, chunk.result) for index, chunk in enumerate(job.chunks) if chunk.witnesses)
+    return {index: result.output for index, result in agreed if not result.trap}
+
+
 def _price(listing: Listing) -> int:
     return listing.call + listing.part
 
 
-async def _providers(speaker: Node | Context, size: int, limit: int) -> dict[str, Listing]:
+async def _offers(speaker: Node | Context, names: list[str] | None) -> list[Listing]:
+    if names is None:
+        return await listings(speaker, RunChunk)
+
+    async def ask(name: str) -> list[Listing]:
+        try:
+            return await listings(speaker, RunChunk, to=name)
+        except AgentBusError as error:
+            speaker.log.warning("a provider is not available", provider=name, error=str(error))
+            return []
+
+    return [listing for offers in await asyncio.gather(*map(ask, names)) for listing in offers]
+
+
+async def _providers(speaker: Node | Context, names: list[str] | None, size: int, limit: int) -> dict[str, Listing]:
     """Find the providers. A price for bytes is not accepted, because the cost of a run must be known in advance."""
-    found = {each.agent: each for each in await listings(speaker, RunChunk) if not each.byte}
+    found = {each.agent: each for each in await _offers(speaker, names) if not each.byte}
     if len(found) < 2:
         running = f"only {next(iter(found))!r} is" if found else "none is"
-        raise TooFewReplies(
-            f"checking a result takes two providers, but {running} running. Start more agentbus.hire.Provider agents"
-        )
+        remedy = "Start more agentbus.hire.Provider agents" + ("" if names is None else ", and name them in providers=")
+        raise TooFewReplies(f"checking a result takes two providers, but {running} running. {remedy}")
     if (least := size * min(map(_price, found.values()))) > limit:
         raise BudgetExceeded(
             f"running {size} chunks once costs at least {least} ticks, which is more than limit={limit}. Raise the "
@@ -236,25 +284,27 @@ class _JobRunner:
 
     def _unsolved(self, index: int) -> AgentBusError:
         errors = self._errors
-        if errors and not self._job.active and all(isinstance(error, EscrowRefused) for error in errors.values()):
-            return next(iter(errors.values()))
+        refusals = [error for error in errors.values() if isinstance(error, EscrowRefused)]
+        if overdraft := next((error for error in refusals if error.reason == Reason.OVERDRAFT), None):
+            return overdraft
+        if refusals and not self._job.active and len(refusals) == len(errors):
+            return refusals[0]
         results = self._job.chunks[index].results
         reasons = [f"{name}: {clip(str(error), 300)}" for name, error in list(errors.items())[:5]]
+        problem = "no second provider can confirm the result of" if results else "no provider can run"
         if len(results) > 1:
+            problem = "no two providers deliver the same result for"
             reasons.insert(0, f"the results of {', '.join(sorted(results))} all differ")
         if self._job.cheats:
             reasons.append(f"{', '.join(self._job.cheats)} cheated")
         return AllFailed(
-            f"no two providers deliver the same result for chunk {index} ({'; '.join(reasons)}). Correct the cause, or "
-            "start more providers",
+            f"{problem} chunk {index} ({'; '.join(reasons)}). Correct the cause, or start more providers",
             failures=errors,
         )
 
     def _exceeded(self) -> BudgetExceeded:
-        chunks = self._job.chunks
-        checked = {index: chunk.result.output for index, chunk in enumerate(chunks) if chunk.witnesses}
+        chunks, checked = self._job.chunks, _checked_results(self._job)
         return BudgetExceeded(
             f"the job has reached its limit after {self._job.runs} runs for {self._job.spent} ticks. The error's "
-            f"`results` has the {len(checked)} checked results of {len(chunks)}. Run the other chunks in a new job",
-            results=checked,
+            f"`results` has the {len(checked)} checked results of {len(chunks)}. Run the other chunks in a new job"
         )

@@ -34,6 +34,8 @@ FREE_CALLS = 1000
 MAX_BUFFERS = 1024
 """The most buffers in one read or write, as ``IOV_MAX`` in POSIX."""
 MAX_TABLE = 1 << 20
+LAST_WORDS = 160
+"""The bytes at the end of standard error that explain a failure."""
 
 _WASI = "wasi_snapshot_preview1"
 _EBADF, _EFAULT, _EINVAL, _ENOSYS = 8, 21, 28, 52
@@ -65,6 +67,7 @@ class Outcome:
     Attributes:
         output: The standard output. It is empty after a trap.
         trap: Why the module failed, such as ``out of fuel`` or ``exit status 2``. It is empty after a success.
+            If the module has ended itself, the end of its standard error follows.
     """
 
     output: bytes = b""
@@ -89,7 +92,7 @@ def run_wasm(
 
     Args:
         module: The bytes of the ``.wasm`` file.
-        stdin: The standard input. Standard error is discarded.
+        stdin: The standard input.
         fuel: The most instructions to execute, roughly.
         memory: The most bytes of memory. Beyond it, ``malloc`` fails.
         max_output: The most bytes of standard output.
@@ -145,7 +148,7 @@ def _run(binary: bytes, system: _System, fuel: int, memory: int) -> str:
             known = name in calls or name in _UNAVAILABLE
             if wanted.module != _WASI or not known or not isinstance(kind, wasmtime.FuncType):
                 return f"unknown import {clip(f'{wanted.module}.{name}', 200)!r}"
-            call, count = calls.get(name, (partial(_constant, _ENOSYS), None))
+            call, count = calls.get(name, (partial(system.refuse, name), None))
             takes = kind.params if count is None else [i32] * count
             signature = wasmtime.FuncType(takes, [] if name == "proc_exit" else [i32])
             linker.define_func(_WASI, name, signature, partial(system.enter, call), access_caller=True)
@@ -157,6 +160,8 @@ def _run(binary: bytes, system: _System, fuel: int, memory: int) -> str:
         except _Exit as ended:
             return ended.trap
         except wasmtime.Trap as trap:
+            if trap.trap_code is wasmtime.TrapCode.UNREACHABLE:  # abort(), a failed assertion or a panic
+                return system.explained("unreachable")
             return trap.trap_code.name.lower().replace("_", " ") if trap.trap_code is not None else "trap"
         except wasmtime.WasmtimeError:
             return f"the module needs more than memory={memory} bytes to start, or has the wrong types for WASI"
@@ -205,6 +210,8 @@ class _System:
         self._position = 0
         self._max_output = max_output
         self._calls_left = calls
+        self._stderr = b""
+        self._refused = ""
 
     def calls(self) -> dict[str, tuple[Callable[..., int], int]]:
         """Return each call with its number of arguments."""
@@ -228,6 +235,19 @@ class _System:
             return call(_Memory(caller), *(each & 0xFFFFFFFF for each in arguments if isinstance(each, int)))
         except _BadAddress:
             return _EFAULT
+
+    def refuse(self, name: str, *_: object) -> int:
+        if not name.startswith("fd_"):  # C libraries probe their streams, and expect errors
+            self._refused = name
+        return _ENOSYS
+
+    def explained(self, trap: str) -> str:
+        """Add the likely cause to a trap. Use it only where the module ends itself, because the point at which fuel or
+        stack run out differs between providers.
+        """
+        if words := " ".join(self._stderr.decode(errors="replace").split()):
+            trap += f", after it wrote {words!r}"
+        return f"{trap} (the sandbox refused {self._refused})" if self._refused else trap
 
     def _spend(self, calls: int) -> None:
         self._calls_left -= calls
@@ -270,8 +290,10 @@ class _System:
             if len(self.output) + size > self._max_output:
                 raise _Exit(f"more than {self._max_output} bytes of output")
             self.output += b"".join(buffers)
+        else:
+            self._stderr = b"".join([self._stderr, *(buffer[-LAST_WORDS:] for buffer in buffers)])[-LAST_WORDS:]
         memory.write(result, struct.pack("<I", min(size, 0xFFFFFFFF)))
         return 0
 
     def _exit(self, _: _Memory, status: int) -> NoReturn:
-        raise _Exit(f"exit status {status}" if status else "")
+        raise _Exit(self.explained(f"exit status {status}") if status else "")

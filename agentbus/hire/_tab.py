@@ -103,6 +103,7 @@ class Tab:
         self._payer = TabSpeaker(speaker)
         self._payments = payments or EscrowPayments()
         self._spent = 0
+        self._reserved = 0  # the least price of the calls that wait for their first part
         self._tabs: dict[str, BuyerTab] = {}
         self._current: BuyerTab | None = None
         self._opening = asyncio.Lock()
@@ -259,6 +260,8 @@ class Tab:
         self._closed = True
         tabs = list(self._tabs.values())
         for tab in tabs:
+            for call in tab.reading.values():
+                call._interrupt(Closed("this tab is closed. Read the reply within the block of `hire`"))
             tab.reading.clear()
             tab.arrived = tab.total
         try:
@@ -285,17 +288,39 @@ class Tab:
         if self._subscription is not None:
             self._subscription.drain()
 
-    def _exceeded(self, cost: int) -> BudgetExceeded:
+    def _admit(self) -> None:
+        """Refuse a call for which the seller would work without being paid."""
+        if self._closed:
+            raise Closed("this tab is closed. Call it within the block of `hire`")
+        least = self.listing.call + self.listing.part
+        if self._spent + self._reserved + least > self.limit:
+            raise self._exceeded(least, self._reserved)
+
+    def _exceeded(self, cost: int, reserved: int = 0) -> BudgetExceeded:
+        running = f" after {reserved} for running calls" if reserved else ""
         return BudgetExceeded(
             f"the next part from {self.listing.agent!r} costs at least {cost} ticks, but only "
-            f"{self.limit - self._spent} of limit={self.limit} are left. Hire with a higher limit"
+            f"{max(0, self.limit - self._spent - reserved)} of limit={self.limit} are left{running}. "
+            "Hire with a higher limit"
         )
 
 
 class TabAnswer(Generic[R]):
     """The streaming reply of a hired behavior. Read it with ``async for part in answer``, inside ``async with``."""
 
-    __slots__ = ("_ahead", "_answer", "_cost", "_due", "_kind", "_message", "_number", "_on", "_options", "_tab")
+    __slots__ = (
+        "_ahead",
+        "_answer",
+        "_cost",
+        "_due",
+        "_kind",
+        "_message",
+        "_number",
+        "_on",
+        "_options",
+        "_reserved",
+        "_tab",
+    )
 
     def __init__(self, tab: Tab, message: Message, kind: type[R], options: dict[str, Any]) -> None:
         self._tab = tab
@@ -304,7 +329,7 @@ class TabAnswer(Generic[R]):
         self._options = options
         self._answer: Answer[R] | None = None
         self._on: BuyerTab | None = None  # None before the call and after its end
-        self._number = self._cost = 0
+        self._number = self._cost = self._reserved = 0
         self._due = tab.listing.call
         self._ahead = 0  # parts that are counted but not read
 
@@ -353,23 +378,26 @@ class TabAnswer(Generic[R]):
 
     async def _send(self) -> None:
         owner, listing = self._tab, self._tab.listing
-        if owner._closed:
-            raise Closed("this tab is closed. Call it within the block of `hire`")
-        if owner._spent + listing.call + listing.part > owner.limit:
-            raise owner._exceeded(listing.call + listing.part)
+        owner._admit()
         tab = owner._current or await owner._usable()
         if tab.refused:
             await tab.settle()  # the account may have been filled meanwhile
+        owner._admit()  # other calls may have started meanwhile
         self._number = tab.calls
         sender = TabSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
         self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)
         self._on, tab.reading[self._number] = tab, self
         tab.calls += 1
+        self._reserve(listing.call + listing.part)
         try:
             await self._answer.__aenter__()
         except BaseException:
             await self._leave(report=False)
             raise
+
+    def _reserve(self, amount: int) -> None:
+        self._tab._reserved += amount - self._reserved
+        self._reserved = amount
 
     def _count(self, size: int) -> None:
         """Add a part of `size` bytes to the bill."""
@@ -381,6 +409,8 @@ class TabAnswer(Generic[R]):
         cost = self._due + listing.part + listing.byte * size
         if owner._spent + cost > owner.limit:
             raise owner._exceeded(cost)
+        if self._reserved:
+            self._reserve(0)
         self._due = 0
         self._cost += cost
         owner._spent += cost
@@ -398,11 +428,13 @@ class TabAnswer(Generic[R]):
 
     def _interrupt(self, error: Exception) -> None:
         if self._answer is not None and self._answer._reading is not None and isinstance(error, AgentBusError):
-            self._answer._port.bus.loop.call_soon_threadsafe(self._answer._reading.put, (None, None, error))
+            with suppress(RuntimeError):  # the node's loop may be closed
+                self._answer._port.bus.loop.call_soon_threadsafe(self._answer._reading.put, (None, None, error))
 
     async def _leave(self, *, report: bool) -> None:
         """End the call. With `report`, notify the seller at once, because it may have charged for further parts."""
         tab, self._on = self._on, None
+        self._reserve(0)
         if tab is None or self._answer is None:
             return
         await self._answer.__aexit__()

@@ -44,7 +44,7 @@ async def main(program: Path) -> None:
     ):
         await EscrowClient(lab).open("lab-opens", "lab")
         await EscrowClient(bank).transfer("lab-pays-in", "bank", "lab", 10_000)
-        job = await compute(lab, await lab.content.put(program), chunks, limit=5000)
+        job = await compute(lab, await lab.content.put(program), chunks, limit=5000, providers=providers)
         scores = [int(line) for result in job.results for line in result.split()]
         print(f"best match: protein {scores.index(max(scores))}, with a score of {max(scores)}")
         print(f"{len(chunks)} chunks took {job.runs} runs and cost {job.paid} ticks")

@@ -2,11 +2,12 @@
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 
 from agentbus import Node
-from agentbus.errors import AllFailed, BudgetExceeded, EscrowRefused, TooFewReplies
+from agentbus.errors import AllFailed, BudgetExceeded, ConfigurationError, EscrowRefused, TooFewReplies
 from agentbus.hire import compute
 from agentbus.market import EscrowClient, EscrowLedger
 
@@ -16,8 +17,8 @@ CHUNKS = [b"chunk %d" % number for number in range(60)]
 
 
 @pytest.fixture
-def running(url, tmp_path, monkeypatch):
-    monkeypatch.setattr("agentbus.hire._listings.SEARCH_S", 0.3)
+def running(url, tmp_path):
+    """Yields the buyer, the address of `ECHO`, and a `compute` that names the providers instead of searching."""
 
     @asynccontextmanager
     async def start(*providers, funds=10**6):
@@ -26,25 +27,32 @@ def running(url, tmp_path, monkeypatch):
             bank = await stack.enter_async_context(Node(url, name="bank", agents=agents, content=tmp_path))
             buyer = await stack.enter_async_context(Node(url, name="buyer", content=tmp_path))
             await fund(bank, buyer, funds)
-            yield buyer, await buyer.content.put(ECHO)
+            yield buyer, await buyer.content.put(ECHO), partial(compute, providers=list(agents)[1:])
 
     return start
 
 
 async def test_a_job_is_checked_and_paid_and_its_record_is_kept(running):
-    async with running(InlineProvider(), InlineProvider()) as (node, address):
+    async with running(InlineProvider(), InlineProvider()) as (node, address, run):
         record = {}
-        job = await compute(node, address, CHUNKS, limit=10**5, check="all", record=record)
+        job = await run(node, address, CHUNKS, limit=10**5, check="all", record=record)
         assert (job.results, job.runs, job.cheats, job.paid) == (CHUNKS, 120, [], 1200)
         assert record == {"p0": 60, "p1": 60}
         assert await EscrowClient(node).balance("p0") == 600
-        job = await compute(node, address, CHUNKS, limit=10**5, record=record)
+        job = await run(node, address, CHUNKS, limit=10**5, record=record)
         assert job.results == CHUNKS
         assert job.runs < 90
 
 
 async def test_faulty_providers_are_left_out_and_a_cheat_is_not_paid(running):
+    lied = asyncio.Event()
+
+    async def honest(run):
+        await lied.wait()
+
     async def lie(run):
+        if run > 2:
+            lied.set()
         return b"wrong" if run > 2 else None
 
     async def fail(run):
@@ -53,28 +61,29 @@ async def test_faulty_providers_are_left_out_and_a_cheat_is_not_paid(running):
     async def hang(run):
         await asyncio.Event().wait()
 
-    providers = [InlineProvider(fault) for fault in (lie, fail, hang, None, None)]
-    async with running(*providers, InlineProvider(max_fuel=5)) as (node, address):
-        job = await compute(node, address, CHUNKS, limit=10**5, check="all")
+    providers = [InlineProvider(fault) for fault in (lie, fail, hang, honest, honest)]
+    async with running(*providers, InlineProvider(max_fuel=5)) as (node, address, run):
+        job = await run(node, address, CHUNKS, limit=10**5, check="all")
         assert (job.results, job.cheats) == (CHUNKS, ["p0"])
         assert [await EscrowClient(node).balance(name) for name in ("p0", "p1", "p2", "p5")] == [0] * 4
         assert job.paid == 10**6 - await EscrowClient(node).balance("buyer")
 
 
 async def test_a_trap_and_a_limit_end_a_job(running):
-    async with running(InlineProvider(), InlineProvider()) as (node, address):
-        with pytest.raises(AllFailed, match="chunk 1: unreachable"):
-            await compute(node, address, [b"fine", b"!"], limit=1000)
+    async with running(InlineProvider(), InlineProvider()) as (node, address, run):
+        with pytest.raises(AllFailed, match="chunk 1: unreachable") as trapped:
+            await run(node, address, [b"fine", b"!"], limit=1000)
+        assert trapped.value.results == {0: b"fine"}
         assert await EscrowClient(node).balance("buyer") == 10**6 - 40
         with pytest.raises(BudgetExceeded, match="at least 600"):
-            await compute(node, address, CHUNKS, limit=599)
+            await run(node, address, CHUNKS, limit=599)
         with pytest.raises(BudgetExceeded) as exceeded:
-            await compute(node, address, CHUNKS, limit=600, check="all")
-        assert len(exceeded.value.results) >= 29
+            await run(node, address, CHUNKS, limit=600, check="all")
+        assert len(exceeded.value.results) >= 26  # one provider may be eight results ahead
         assert all(CHUNKS[index] == result for index, result in exceeded.value.results.items())
         assert await EscrowClient(node).balance("buyer") == 10**6 - 640
-        with pytest.raises(AllFailed, match="max_memory="):
-            await compute(node, address, CHUNKS, limit=1000, memory=8 << 30)
+        with pytest.raises(AllFailed, match=r"no provider can run chunk \d .*max_memory="):
+            await run(node, address, CHUNKS, limit=1000, memory=8 << 30)
 
 
 async def test_results_that_never_agree_end_a_job(running):
@@ -84,19 +93,56 @@ async def test_results_that_never_agree_end_a_job(running):
 
         return InlineProvider(fault)
 
-    async with running(says(b"a"), says(b"b"), says(b"c")) as (node, address):
+    async with running(says(b"a"), says(b"b"), says(b"c")) as (node, address, run):
         with pytest.raises(AllFailed, match="p0, p1, p2 all differ"):
-            await compute(node, address, CHUNKS, limit=10**5)
+            await run(node, address, CHUNKS, limit=10**5)
 
 
 @pytest.mark.parametrize(("count", "funds", "error"), [(1, 100, TooFewReplies), (2, 0, EscrowRefused)])
 async def test_a_job_needs_two_providers_and_money(running, count, funds, error):
-    async with running(*(InlineProvider() for _ in range(count)), funds=funds) as (node, address):
+    async with running(*(InlineProvider() for _ in range(count)), funds=funds) as (node, address, run):
         with pytest.raises(error):
-            await compute(node, address, CHUNKS, limit=10**5)
+            await run(node, address, CHUNKS, limit=10**5)
 
 
 async def test_a_result_may_have_the_size_of_the_limit(running):
-    async with running(InlineProvider(), InlineProvider()) as (node, _):
+    async with running(InlineProvider(), InlineProvider()) as (node, _, run):
         address = await node.content.put(program("(call $put (i32.const 1048576))", pages=17))
-        assert (await compute(node, address, [b""], limit=20)).results == [bytes(1 << 20)]
+        assert (await run(node, address, [b""], limit=20)).results == [bytes(1 << 20)]
+
+
+async def test_only_the_named_providers_get_chunks(running):
+    stranger = InlineProvider()
+    async with running(InlineProvider(), stranger, InlineProvider()) as (node, address, run):
+        job = await run(node, address, CHUNKS[:5], limit=1000, providers=["p0", "p2", "absent"])
+        assert (job.results, stranger.runs) == (CHUNKS[:5], 0)
+        with pytest.raises(TooFewReplies, match="providers="):
+            await run(node, address, CHUNKS, limit=1000, providers=["p0", "p0", "ledger"])
+        for name, wrong in (("providers", "p0"), ("timeout_s", 0), ("record", []), ("record", {"p0": "12"})):
+            with pytest.raises(ConfigurationError, match=f"{name}="):
+                await run(node, address, CHUNKS, limit=1000, **{name: wrong})
+
+
+async def test_an_account_that_runs_dry_keeps_the_checked_results(running):
+    async with running(InlineProvider(credit=100), InlineProvider(credit=10**5), funds=120) as (node, address, run):
+        with pytest.raises(EscrowRefused, match="'buyer' has") as refused:
+            await run(node, address, CHUNKS, limit=10**5, check="all")
+        assert len(refused.value.results) >= 10
+        assert all(CHUNKS[index] == result for index, result in refused.value.results.items())
+
+
+async def test_a_cancelled_job_frees_its_providers(running):
+    busy = asyncio.Barrier(3)
+
+    async def hang_once(run):
+        if run == 1:
+            await busy.wait()
+            await asyncio.Event().wait()
+
+    async with running(InlineProvider(hang_once), InlineProvider(hang_once)) as (node, address, run):
+        first = asyncio.create_task(run(node, address, CHUNKS, limit=1000))
+        await busy.wait()
+        first.cancel()
+        await asyncio.wait([first])
+        assert (await run(node, address, [b"next"], limit=1000, timeout_s=20)).results == [b"next"]
+        assert await EscrowClient(node).balance("buyer") == 10**6 - 20

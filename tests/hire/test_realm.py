@@ -12,7 +12,8 @@ from tests.security.realms.conftest import worlds  # noqa: F401
 from .market import ECHO, RealProvider, Words, cost, fund, read, shop
 
 
-async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path):  # noqa: F811
+async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("agentbus.hire._listings.SEARCH_S", 3.0)
     world = worlds(escrows=("escrow",))
     credentials = world.credentials("buyer", names=())
     credentials.save(tmp_path / "buyer.creds")
@@ -38,7 +39,7 @@ async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path): 
             assert (job.results, job.paid) == ([b"a", b"b"], 40)
 
         identity = ("--identity", str(tmp_path / "buyer.creds"))
-        listed = await agentbus("hire", "ls", "--json", *identity)
+        listed = await agentbus("hire", "ls", "--timeout", "3", "--json", *identity)
         assert {json.loads(line)["agent"] for line in listed.out.splitlines()} == {"ada", "bob", "shop"}, listed
         called = await agentbus("call", "shop", "words", '{"count": 2}', "--pay", "100", *identity)
         assert [json.loads(line) for line in called.out.splitlines()] == [{"text": "xxxx"}] * 2, called

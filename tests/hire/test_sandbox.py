@@ -53,6 +53,23 @@ def test_a_bad_module_ends_in_a_trap(module, trap):
     assert outcome.output == b""
 
 
+def test_a_module_that_ends_itself_is_quoted():
+    complain = """
+        (i32.store (i32.const 16) (i32.const 0x0a646162))
+        (i32.store (i32.const 0) (i32.const 16)) (i32.store (i32.const 4) (i32.const 4))
+        (drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 8)))"""
+    for end, trap in (
+        ("", ""),
+        ("(call $exit (i32.const 0))", ""),
+        ("(call $exit (i32.const 3))", "exit status 3, after it wrote 'bad'"),
+        ("unreachable", "unreachable, after it wrote 'bad'"),
+        ("(loop $again (br $again))", "out of fuel"),
+    ):
+        assert run_wasm(program(complain + end), b"", fuel=10**6) == Outcome(trap=trap)
+    gives_up = program("(drop (call $f (i32.const 0) (i32.const 8))) unreachable", wasi("random_get", "i32 i32"))
+    assert run_wasm(gives_up, b"").trap == "unreachable (the sandbox refused random_get)"
+
+
 def test_nans_are_canonical():
     body = "(f32.store (i32.const 16) (f32.div (f32.load (i32.const 32)) (f32.load (i32.const 32))))"
     assert run_wasm(program(f"{body} (call $put (i32.const 4))"), b"").output == struct.pack("<I", 0x7FC00000)

@@ -100,6 +100,46 @@ async def test_the_limit_holds_with_many_calls(sim):
     assert 3000 - cost(1) < tab.paid == await earned(bank) <= 3000
 
 
+class Slow(WithAccount):
+    started = finished = 0
+
+    @rpc(Word, Word, concurrency=100)
+    @priced(call=50)
+    async def echo(self, word, ctx):
+        self.started += 1
+        await asyncio.sleep(3)
+        if word.text == "fail":
+            raise Refused("failed")
+        self.finished += 1
+        return word
+
+
+@simulated
+async def test_calls_beyond_the_limit_cause_no_work(sim):
+    seller = Slow()
+    _, buyer = await market(sim, seller)
+    async with hire(buyer, await offer(buyer, Word), limit=120) as tab:
+        for _ in range(3):  # a failed call releases its share of the limit
+            with pytest.raises(Refused, match="failed"):
+                await tab.request(Word(text="fail"), Word)
+        ends = await asyncio.gather(*(tab.request(Word(), Word) for _ in range(20)), return_exceptions=True)
+    assert [type(end) for end in ends] == [Word] * 2 + [BudgetExceeded] * 18
+    assert (tab.paid, seller.started) == (100, 5)
+
+
+@simulated
+async def test_the_end_of_the_block_ends_running_calls(sim):
+    seller = Slow()
+    _, buyer = await market(sim, seller)
+    async with hire(buyer, await offer(buyer, Word), limit=120) as tab:
+        call = asyncio.create_task(tab.request(Word(), Word))
+        await asyncio.sleep(1)
+    with pytest.raises(Closed):
+        await call
+    await asyncio.sleep(10)
+    assert (tab.paid, seller.started, seller.finished) == (0, 1, 0)
+
+
 @simulated
 async def test_a_request_keeps_its_budget_and_needs_a_tab(sim):
     _, buyer = await market(sim)
