@@ -112,11 +112,13 @@ demos.team: agents options=_cli_options performance=_runner person=_approval_pro
     script=_scripted_model_replies story=_run_history worker=_worker_process
 detection: codec config living=_live_agent_cache observer=_load_observer reproducing=_accusation_checks
     scores=_shared_scores service
-detection.detectors: catalog=_factory codec=_snapshot_format entropy=_relative_entropy ewma model=_interface
-    ranges=_out_of_range river_models=_river_adapter single=_univariate_base together=_ensembles trees=_half_space_trees
+detection.detectors>detection: catalog=detectors
+detection.detectors: codec=_snapshot_format entropy=_relative_entropy ewma model=_interface ranges=_out_of_range
+    river_models=_river_adapter single=_univariate_base together=_ensembles trees=_half_space_trees
 detection.tables: cells=_number_cells reading=_table_reader times=_time_cells
 detection.verdicts: config docket=_case_registry machine model
-detection.watch: config history=_metric_history loads=_load_reports machine model rates=_counter_rates resting=_machine
+detection.watch>detection: loads=_load_observer
+detection.watch: config history=_metric_history machine model rates=_counter_rates resting=_machine
 healing: codec config effector=_effector_interface hosting=_restart_requests journal=_service knowledge=_fault_knowledge
     limits=_action_rate_limits machine model placement=_action_failover policy records=_model service
     turns=_action_failover voices=_standing_quorum
@@ -353,19 +355,18 @@ demos.shuttle._run_result: Member=AgentTotals Verdict=ShuttleResult
 demos.shuttle._runner: Plan=ShuttlePlan Screen=ShuttleScreen
 demos.shuttle._terminal_output: Lines=ShuttleLog Picture=ShuttleLiveView
 demos.team._agents: Station=TrainStation Watcher=SubtaskWatcher Watchers=WatcherFactory Worker=TeamWorker
-demos.team._approval_prompt: Person=ApprovalPrompt Question=ApprovalQuestion
+demos.team._approval_prompt: Person=TerminalApprover Question=ApprovalQuestion
 demos.team._run_history: Entry=Paragraph Lane=SubtaskHistory Member=WorkerStatus Story=TeamHistory
 demos.team._terminal_output: Picture=TeamLiveView
 demos.team._worker_process: PowerCut=CrashingModel
 detection._accusation_checks: Reproductions=AccusationChecker Said=FindingLike
 detection._live_agent_cache: Living=LiveAgents
-detection._load_observer: Observer=LoadObserver
+detection._load_observer: Loads=LoadReporter Observer=LoadObserver
 detection._service: Untold=UndeliveredVerdict View=CachedAgentView
 detection.detectors._half_space_trees: Forest=ForestLayout
 detection.detectors._snapshot_format: Reader=DetectorStateReader Writer=DetectorStateWriter
 detection.detectors._univariate_base: Single=UnivariateDetector
 detection.verdicts._case_registry: Docket=CaseRegistry Track=CaseState
-detection.watch._load_reports: Loads=LoadReporter
 detection.watch._machine: Reported=IdleReport Resting=IdleAgentCounts
 detection.watch._metric_history: Fleet=GroupBaseline
 healing._action_failover: Turns=ActionFailover

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from agentbus import Agent, Context, Node, Peer, PeerId, on
 from agentbus.detection import Detection, Watch, WatchConfig
 from agentbus.detection._codec import LoadReport, from_report, to_report
+from agentbus.detection._load_observer import NAMED, LoadReporter
 from agentbus.detection.verdicts import Finding, Witness
 from agentbus.detection.watch import Load, Suspicion
 from agentbus.detection.watch._counter_rates import measured
-from agentbus.detection.watch._load_reports import NAMED, LoadReporter
 from agentbus.faults import OVERLOADED
 from agentbus.observability._counters import AgentStatistics, Counters
 from agentbus.testing import Simulation

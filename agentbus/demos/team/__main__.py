@@ -28,7 +28,7 @@ def run(options: Namespace) -> int:
     from agentbus.observability._log_setup import configure
     from agentbus.observability._terminal_escaping import json_text
 
-    from ._approval_prompt import ApprovalPrompt
+    from ._approval_prompt import TerminalApprover
     from ._run_history import TeamHistory
     from ._runner import WORKERS, perform
     from ._terminal_output import TeamLiveView, Transcript, show_result
@@ -38,7 +38,7 @@ def run(options: Namespace) -> int:
     live = console.is_terminal and not options.json
     transcript = Transcript(sys.stdout)
     tell, say = (str, str) if live or options.json else (transcript.tell, transcript.say)
-    person = ApprovalPrompt(tell)
+    person = TerminalApprover(tell)
     story = TeamHistory(tuple(WORKERS), tell, person.answer, say)
     began_s = time.monotonic()
 

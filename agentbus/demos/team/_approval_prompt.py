@@ -50,7 +50,7 @@ def desk_of(worker: str) -> str:
     return f"{worker}-approvals"
 
 
-class ApprovalPrompt:
+class TerminalApprover:
     """Asks the user about pending tool calls, and signs the answers.
 
     Args:

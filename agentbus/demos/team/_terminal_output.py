@@ -11,7 +11,7 @@ from rich.text import Text
 
 from agentbus.observability._terminal_escaping import printable_lines
 
-from ._approval_prompt import ApprovalPrompt
+from ._approval_prompt import TerminalApprover
 from ._run_history import SubtaskHistory, TeamHistory
 from ._scripted_model_replies import TASK
 
@@ -35,7 +35,7 @@ class TeamLiveView:
         person: provides the current approval question.
     """
 
-    def __init__(self, story: TeamHistory, person: ApprovalPrompt) -> None:
+    def __init__(self, story: TeamHistory, person: TerminalApprover) -> None:
         self._story = story
         self._person = person
 

@@ -12,7 +12,7 @@ from agentbus import Context, DeadlineExceeded
 from agentbus.bidding._awarded_jobs import Deal, Winner
 from agentbus.conversations import Part
 from agentbus.demos.team._agents import REPORT, Subtask
-from agentbus.demos.team._approval_prompt import ApprovalPrompt
+from agentbus.demos.team._approval_prompt import TerminalApprover
 from agentbus.demos.team._run_history import TeamHistory
 from agentbus.demos.team._scripted_model_replies import LUNCH, script
 from agentbus.demos.team._terminal_output import TeamLiveView, Transcript, show_result
@@ -59,7 +59,7 @@ def drawn(width: int, *shown: Any) -> str:
 
 @pytest.mark.parametrize("width", [60, 100])
 async def test_the_answers_are_side_by_side(story: TeamHistory, width: int) -> None:
-    picture = drawn(width, TeamLiveView(story, ApprovalPrompt(print)))
+    picture = drawn(width, TeamLiveView(story, TerminalApprover(print)))
     assert max(map(len, picture.splitlines())) <= width
     (heads,) = (line for line in picture.splitlines() if "RESEARCH" in line)
     assert "WRITE" in heads
@@ -91,10 +91,10 @@ def test_the_planners_words_are_shown_as_they_arrive():
     story.planner_says(Part(text="We"))
     assert out.getvalue() == "planner: We"
     story.planner_says(Part(text=" need\x1b[2J"))
-    picture = drawn(80, TeamLiveView(story, ApprovalPrompt(print)))
+    picture = drawn(80, TeamLiveView(story, TerminalApprover(print)))
     assert "planner  We need" in picture
     assert "\x1b" not in picture + out.getvalue()
     story.hear("anna", {"word": "ended"})
     story.planner_says(Part(text=" a plan.\n"))
     assert out.getvalue().splitlines()[1:] == ["anna: killed", "planner: a plan."]
-    assert "The planner is writing the plan." in drawn(80, TeamLiveView(story, ApprovalPrompt(print)))
+    assert "The planner is writing the plan." in drawn(80, TeamLiveView(story, TerminalApprover(print)))
