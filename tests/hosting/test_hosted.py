@@ -14,6 +14,7 @@ from typing import Annotated, TypedDict
 import agents
 import pydantic_ai
 import pytest
+from langgraph.channels import DeltaChannel
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import interrupt
 from pydantic import BaseModel
@@ -34,6 +35,7 @@ from agentbus.conversations import (
     list_sessions,
     tool,
 )
+from agentbus.conversations.hosting import _agent
 from agentbus.conversations.sessions import read_session, session
 from agentbus.errors import AgentBusError, BudgetExceeded, DefinitionError, NoResponders
 from agentbus.security.approvals import Approvals
@@ -154,7 +156,8 @@ async def test_sessions_run_one_turn_at_a_time_and_continue_on_another_node(worl
         assert parts[-1].tokens == 15
         assert sorted(await asyncio.gather(say(first, "a"), say(first, "b"))) == ["4 messages", "6 messages"]
     async with world.hosting(framework):
-        assert (await world.node.request(Ask(text="c", session="anna"), Part, to="support")).text == "8 messages"
+        whole = await world.node.request(Ask(text="c", session="anna"), Part, to="support", timeout_s=60)
+        assert whole.text == "8 messages"
         assert [(each.role, each.text) for each in await world.stored()][:2] == [
             ("user", "hi"),
             ("assistant", "2 messages"),
@@ -260,7 +263,7 @@ async def test_a_budget_in_cents_is_charged_the_reported_usage(world, framework)
 @every_framework
 async def test_a_caller_that_leaves_stops_the_model_and_a_failure_leaves_the_session_usable(world, framework):
     async with world.hosting(framework):
-        async with world.node.stream(Ask(text="endless", session="anna"), Part, to="support") as answer:
+        async with world.node.stream(Ask(text="endless", session="anna"), Part, to="support", timeout_s=60) as answer:
             assert (await anext(answer)).text == "word"
         await asyncio.wait_for(world.script.stopped.wait(), 60)
         with pytest.raises(AgentBusError, match="ModelRefused"):
@@ -392,6 +395,106 @@ async def test_a_durable_turn_repeats_no_finished_call(world):
     assert [each.role for each in await world.stored()].count("user") == 1
 
 
+async def test_a_durable_turn_repeats_only_the_unfinished_one_of_parallel_calls(world):
+    release, calls = asyncio.Event(), []
+
+    async def slow() -> str:
+        """Hangs in the first process."""
+        calls.append("slow")
+        if calls.count("slow") == 1:
+            release.set()
+            await asyncio.Event().wait()
+        return "late"
+
+    def script(messages, tools):
+        both = [{"name": "order", "arguments": {"cents": 1}}, {"name": "slow", "arguments": {}}]
+        return "Done." if messages[-1]["role"] == "tool" else both
+
+    async with ScriptedServer(script, strict=True) as server, client_of(server.url) as client:
+        agent = agent_of("pydantic-ai", client, [pydantic_ai.Tool(slow, sequential=True)])
+        options = {"name": "support", "durable": True, "tools": ["order"]}
+        async with Node("memory://hosted", agents=[Hosted(agent, **options)], drain_s=0.01):
+            turn = asyncio.create_task(say(world.node, "go"))
+            await asyncio.wait_for(release.wait(), 60)
+        await world.node.add(Hosted(agent, **options))
+        assert await turn == "Done."
+    assert (calls, world.shop.orders, len(server.requests)) == (["slow", "slow"], [1], 2)
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS[:2])
+async def test_an_own_tool_hides_a_found_tool_with_the_same_name(world, framework):
+    async def fail() -> str:
+        """Does not fail."""
+        return "own"
+
+    async with world.hosting(framework, own=[fail], tools=["shop"]):
+        assert await say(world.node, "fail") == "Result: own"
+        assert await say(world.node, 'order {"cents": 1}') == "Result: ordered"
+
+
+async def test_the_tools_of_a_replaced_agent_are_found(world, monkeypatch):
+    class NewShop(Agent):
+        @tool
+        async def browse(self) -> str:
+            """Browses."""
+            return "shelves"
+
+    monkeypatch.setattr(_agent, "SEARCH_AGAIN_S", 0)
+    async with world.hosting("pydantic-ai", tools=["shop"]):
+        await say(world.node, "hi")
+        await world.node.remove("shop")
+        await world.node.add(NewShop(), name="shop")
+        await say(world.node, "hi")
+        assert await say(world.node, "browse") == "Result: shelves"
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS[:2])
+async def test_an_answer_that_reaches_longest_is_reported(framework):
+    def script(messages, tools):
+        return ["One two", Usage(10, 2), Fault(finish="length")]
+
+    async with ScriptedServer(script) as server, Node("memory://hosted") as node:
+        async with hosting(framework, server.url, node, longest=2):
+            with pytest.raises(AgentBusError, match="cut off at 2 tokens"):
+                await say(node, "hi")
+        await node.remove("support")
+        async with hosting(framework, server.url, node, settings={"max_tokens": 2}):
+            assert await say(node, "hi") == "One two"  # the framework's own limit keeps its own behavior
+
+
+@every_framework
+async def test_an_agent_that_does_not_stream_sends_only_its_output(world, framework):
+    class Quiet(Hosted):
+        streams = False
+
+    async with world.hosting(framework, kind=Quiet):
+        assert [part.text for part in await parts_of(world.node, "hi") if part.text] == ["2 messages"]
+
+
+async def test_the_text_of_an_output_validator_reaches_the_caller(world, client):
+    agent = agent_of("pydantic-ai", client)
+    agent.output_validator(lambda text: text.upper())
+    await world.node.add(Hosted(agent, name="support"))
+    assert await say(world.node, "hi") == "2 messages\n\n2 MESSAGES"
+
+
+@pytest.mark.parametrize(
+    ("framework", "options", "error"),
+    [
+        ("pydantic-ai", {"usage_limits": pydantic_ai.UsageLimits(request_limit=1)}, "UsageLimitExceeded"),
+        ("openai-agents", {"max_turns": 1}, "MaxTurnsExceeded"),
+        ("langgraph", {"interrupt_before": ["tools"]}, "paused"),
+    ],
+)
+async def test_run_options_reach_the_framework(world, framework, options, error):
+    class Limited(Hosted):
+        run_options = options
+
+    async with world.hosting(framework, kind=Limited, own=[world.shop.order]):
+        with pytest.raises(AgentBusError, match=error):
+            await say(world.node, 'order {"cents": 1}')
+
+
 async def test_handoffs_and_agents_as_tools_use_their_own_models_and_the_budget(world, client):
     def made(name, **options):
         return agents.Agent(name=name, model=model_of("openai-agents", client, name), **options)
@@ -425,6 +528,15 @@ async def test_the_whole_state_of_a_graph_is_stored(world):
 
     await world.node.add(Hosted(graph_of(node, Counting), name="support"))
     assert [await say(world.node, "hi") for _ in range(3)] == ["seen []", "seen [0]", "seen [0, 1]"]
+
+
+async def test_a_graph_with_a_delta_channel_keeps_its_history(world):
+    class State(TypedDict):
+        messages: Annotated[list, DeltaChannel(lambda old, writes: [*old, *(m for each in writes for m in each)])]
+
+    graph = graph_of(lambda state: {"messages": [("assistant", str(len(state["messages"])))]}, State)
+    await world.node.add(Hosted(graph, name="support"))
+    assert [await say(world.node, "hi") for _ in range(3)] == ["1", "3", "5"]
 
 
 async def test_a_synchronous_node_is_charged_and_cut_off(world, client):

@@ -3,9 +3,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import asdict
 from functools import cache, partial
 from importlib import import_module
@@ -18,7 +19,7 @@ from ..._validation import shown
 from ...agents._agent import Agent, in_kebab_case, set_default_name
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
-from ...errors import ConfigurationError, DefinitionError, NoResponders
+from ...errors import AgentBusError, ConfigurationError, DefinitionError, NoResponders
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from .._chat_types import Said, ToolDefinition, bytes_of
@@ -46,6 +47,9 @@ FRAMEWORKS = {
 }
 """The extra for each base class, by package and name, so that recognizing an agent imports nothing."""
 
+SEARCH_AGAIN_S = 5.0
+"""Seconds after which the end of a turn repeats the search for tools."""
+
 
 def _joined(parts: Sequence[Part]) -> Part:
     return Part(text="".join(part.text for part in parts), tokens=sum(part.tokens for part in parts))
@@ -67,6 +71,8 @@ class Hosted(Agent):
 
     Attributes:
         session_limit: The bytes of history at which a session drops its oldest turns. Override it in a subclass.
+        streams: Whether text is sent while the model writes it. If false, only the final output is sent.
+        run_options: Further keyword arguments for the framework's run method, such as ``{"max_turns": 30}``.
 
     Raises:
         DefinitionError, ConfigurationError: An argument is invalid.
@@ -74,6 +80,8 @@ class Hosted(Agent):
 
     description: ClassVar[str] = "A language-model agent."
     session_limit: ClassVar[int] = LIMIT
+    streams: ClassVar[bool] = True
+    run_options: ClassVar[Mapping[str, Any]] = {}
 
     def __init__(
         self,
@@ -112,6 +120,7 @@ class Hosted(Agent):
         self.longest = longest or 0
         self._deps = deps
         self._found: tuple[object, Toolbox] = (None, Toolbox({}))
+        self._searched_s = 0.0
 
     @rpc(Ask, Part, join=_joined)
     async def chat(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
@@ -134,6 +143,7 @@ class Hosted(Agent):
             if turn.durable:  # a resumed turn needs the tools that its recorded answers call
                 offers = await ctx.step("find tools", lambda: [asdict(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
+            turn.streams, turn.options = self.streams, self.run_options
             deps = self._deps(ask, ctx) if self._deps else None
             turn.text, turn.deps = ask.text, await deps if isawaitable(deps) else deps
             with own_errors():
@@ -150,12 +160,17 @@ class Hosted(Agent):
                 if unused and not await goes_on(ctx):
                     await opened.attachments.remove(unused)
         yield Part(tokens=costs.tokens)
+        # The peers do not show that an agent has missed a search, or that it was replaced on its node.
+        if self._searches and asyncio.get_running_loop().time() >= self._searched_s + SEARCH_AGAIN_S:
+            with suppress(AgentBusError):
+                await self._toolbox(ctx, again=True)
 
-    async def _toolbox(self, ctx: Context) -> Toolbox:
+    async def _toolbox(self, ctx: Context, *, again: bool = False) -> Toolbox:
         """Search for the tools. A search takes 50 ms, so its result is reused while the same agents offer tools."""
         if self._searches:
             peers = frozenset(peer.id for peer in ctx.peers.alive() if full_name(FindTools) in peer.answers)
-            if not peers or peers != self._found[0] or not self._found[1].offers:
+            if again or not peers or peers != self._found[0] or not self._found[1].offers:
+                self._searched_s = asyncio.get_running_loop().time()
                 self._found = peers, await toolbox(ctx, map(ToolQuery, self._searches))
         return self._found[1]
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, ModelFailed, ModelRefused, ModelUnavailable, said
+from ...errors import AgentBusError, AnswerCutOff, ModelFailed, ModelRefused, ModelUnavailable, said
 from ...messaging._serialization import clip
 from ...runtime._model_and_tool_metrics import model_call, tool_call
 from .._budgeted_calls import UsageMeter
@@ -64,6 +64,7 @@ class ModelCall(FrameworkCall):
 
     def __init__(self, ctx: Context, session: str, costs: TurnCosts, name: str, size: int, longest: int) -> None:
         self._name = name
+        self._own_limit = longest
         self.longest = min(filter(None, (longest, costs.longest)), default=0)
         self._most = Usage(size, self.longest or LONGEST)
         self._meter = UsageMeter(self._most, Scale())
@@ -82,6 +83,12 @@ class ModelCall(FrameworkCall):
         """Report the server's count of input tokens and output tokens. Two zeros mean that there is no count."""
         if asked or answered:
             self._meter.count(Usage(asked, answered))
+
+    def check_length(self) -> None:
+        """Raise `AnswerCutOff` if the reported usage has reached a limit that the framework did not set itself."""
+        usage = self._meter.usage
+        if usage is not None and 0 < self.longest <= usage.answered and self.longest != self._own_limit:
+            raise cut_off(self.longest)
 
     @asynccontextmanager
     async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None, None]:
@@ -136,6 +143,11 @@ class ToolCall(FrameworkCall):
             with tool_call(ctx, name):
                 yield
             facts["result"] = SECRET if self._secret else cut(str(self.result))
+
+
+def cut_off(longest: int) -> AnswerCutOff:
+    """Return the error for an answer that has reached its limit."""
+    return AnswerCutOff(f"the answer was cut off at {longest} tokens. Raise longest=, or ask for less")
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:

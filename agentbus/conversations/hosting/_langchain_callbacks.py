@@ -18,10 +18,10 @@ from langchain_core.outputs import LLMResult
 from langchain_core.runnables import ensure_config
 from langchain_core.tools import BaseTool
 
-from ...errors import AnswerCutOff, ConfigurationError
+from ...errors import ConfigurationError
 from .._chat_types import bytes_of
 from ..tools._tool_spec import ToolSpec, marked
-from ._calls import ModelCall, ToolCall
+from ._calls import ModelCall, ToolCall, cut_off
 from ._turn import HostedTurn
 
 REMOTE = "agentbus_tool"
@@ -84,7 +84,7 @@ class CallTracker(BaseCallbackHandler):
         if size := bytes_of(f"{token or ''}{''.join(unseen)}"):
             call.count(size)
         if 0 < call.longest < call.chunks:  # a callback cannot change the request
-            raise AnswerCutOff(f"the answer was cut off at {call.longest} tokens. Raise longest=, or ask for less")
+            raise cut_off(call.longest)
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **kwargs: Any) -> None:
         call = self._models[run_id]

@@ -95,10 +95,9 @@ class LangGraphAdapter(Adapter):
     async def _stream(self, turn: HostedTurn, graph: Any, asked: object, config: object, calls: CallTracker) -> str:
         """Run the graph, stream the text of its models, and return that text."""
         turn._answers_refusal = calls.is_running
-        silent, sent = "generate_structured_response" in graph.nodes, list[str]()
-        events = graph.astream(
-            {"messages": asked}, config, context=turn.deps, stream_mode="messages", subgraphs=True, durability="exit"
-        )
+        silent, sent = not turn.streams or "generate_structured_response" in graph.nodes, list[str]()
+        options = {**turn.options, "stream_mode": "messages", "subgraphs": True, "durability": "exit"}
+        events = graph.astream({"messages": asked}, config, context=turn.deps, **options)
         async with aclosing(events):
             async for _, (message, metadata) in events:
                 path = [each.partition(":")[0] for each in metadata.get("langgraph_checkpoint_ns", "").split("|")]

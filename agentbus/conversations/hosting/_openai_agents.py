@@ -49,9 +49,8 @@ class OpenAIAdapter(Adapter):
         items = [*turn.history(_items), {"role": "user", "content": content if turn.images else turn.text}]
         config = RunConfig(model=_ForwardingModel(turn, self._provider), call_model_input_filter=_note_agent)
         hooks = _ToolHooks(turn, {tool.name for tool in found})
-        result = Runner.run_streamed(
-            agent, cast("list[TResponseInputItem]", items), context=turn.deps, hooks=hooks, run_config=config
-        )
+        asked = cast("list[TResponseInputItem]", items)
+        result = Runner.run_streamed(agent, asked, context=turn.deps, hooks=hooks, run_config=config, **turn.options)
         streamed = False  # whether the last response was sent to the caller
         try:
             async with aclosing(cast("AsyncGenerator[Any, None]", result.stream_events())) as events:
@@ -62,7 +61,7 @@ class OpenAIAdapter(Adapter):
                         elif event.type == "run_item_stream_event" and event.name == "tool_output":
                             streamed = False
                         elif event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
-                            streamed = agent.output_type in (None, str) and not agent.output_guardrails
+                            streamed = turn.streams and agent.output_type in (None, str) and not agent.output_guardrails
                             await turn.say(event.data.delta if streamed else "")
                 except BaseException:
                     result.cancel()  # otherwise closing the events waits for the end of the run
@@ -125,6 +124,7 @@ class _ForwardingModel(Model):
             _rename_repeated(response.output, named["input"])
             call.count(bytes_of(str(response.output)))
             call.used(response.usage.input_tokens, response.usage.output_tokens)
+            call.check_length()
             return response
 
     async def stream_response(self, *args: Any, **kwargs: Any) -> AsyncIterator[TResponseStreamEvent]:
@@ -137,6 +137,7 @@ class _ForwardingModel(Model):
                         call.count(bytes_of(delta))
                     elif usage := getattr(getattr(event, "response", None), "usage", None):
                         call.used(usage.input_tokens, usage.output_tokens)
+                        call.check_length()
                     items = getattr(getattr(event, "response", None), "output", None) or [getattr(event, "item", None)]
                     _rename_repeated(items, named["input"])
                     yield event

@@ -42,14 +42,15 @@ class PydanticAdapter(Adapter):
 
     async def run(self, turn: HostedTurn) -> None:
         images = [native.BinaryContent(image.data, media_type=image.media_type) for image in turn.images]
-        bus = _BusCapability(turn, streams=self._agent.output_type is str)
+        is_text = turn.options.get("output_type", self._agent.output_type) is str
+        bus = _BusCapability(turn, streams=turn.streams and is_text)
         result = await self._agent.run(
             [*filter(None, [turn.text]), *images] if images else turn.text,
             message_history=turn.history(lambda messages, _: MESSAGES.validate_json(whole_text_of(messages))),
             deps=turn.deps,
-            toolsets=[FunctionToolset([_tool(turn, each) for each in turn.tools])] if turn.tools else None,
             capabilities=[ReinjectSystemPrompt(), bus],  # the system prompt is dropped with the first turn
             infer_name=False,
+            **turn.options,
         )
         if isinstance(result.output, DeferredToolRequests):
             raise paused("a deferred tool")
@@ -58,8 +59,9 @@ class PydanticAdapter(Adapter):
             messages = [*messages, native.ModelResponse([native.TextPart(output or NO_ANSWER.text)])]
         values = MESSAGES.dump_python(messages, mode="json")
         await turn.save([StoredMessage(value, _view(each)) for value, each in zip(values, messages, strict=True)])
-        if not (bus.streams and result.response.text):
-            await turn.say(output)
+        sent = (result.response.text or "") if bus.streams else ""
+        if not "".join(sent.split()).endswith("".join(output.split())):  # a validator may have changed the text
+            await turn.say(f"\n\n{output}" if sent else output)
 
 
 def _tool(turn: HostedTurn, offer: ToolDefinition) -> Tool[Any]:
@@ -95,7 +97,8 @@ class _BusCapability(AbstractCapability[Any]):
         return replace(request_context, model=_ChargedModel(request_context.model, self.turn, self.streams))
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
-        return _RecordedTools(toolset, self.turn)
+        found = FunctionToolset[Any]([_tool(self.turn, each) for each in self.turn.tools])
+        return _RecordedTools(toolset, self.turn, found)
 
 
 class _ChargedModel(WrapperModel):
@@ -160,6 +163,8 @@ class _ChargedModel(WrapperModel):
                 response = await self.wrapped.request(messages, limited, parameters)
                 await self._received(call, response.text or "", str(response.tool_calls))
             call.used(response.usage.input_tokens, response.usage.output_tokens)
+            if response.finish_reason != "stop":
+                call.check_length()
             return response
 
     async def _streamed(self, call: ModelCall, request: Any) -> native.ModelResponse | None:
@@ -191,9 +196,16 @@ class _ChargedModel(WrapperModel):
 
 @dataclass
 class _RecordedTools(WrapperToolset[Any]):
-    """Makes each tool call a step, and records the calls of the agent's own tools."""
+    """Makes each tool call a step, and records the calls of the agent's own tools.
+
+    The tools of other agents are added here, so that an own tool can hide one that has the same name.
+    """
 
     turn: HostedTurn
+    found: FunctionToolset[Any]
+
+    async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
+        return await self.found.get_tools(ctx) | await self.wrapped.get_tools(ctx)
 
     async def call_tool(
         self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
@@ -218,8 +230,8 @@ class _RecordedTools(WrapperToolset[Any]):
     async def _recorded(
         self, name: str, arguments: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
     ) -> Any:
-        if any(each.name == name for each in self.turn.tools):
-            return await self.wrapped.call_tool(name, arguments, ctx, tool)
+        if tool.toolset is self.found:
+            return await self.found.call_tool(name, arguments, ctx, tool)
         try:
             async with self.turn.tool_call(name, str(arguments), tool.tool_def.parameters_json_schema) as call:
                 call.result = await self.wrapped.call_tool(name, arguments, ctx, tool)

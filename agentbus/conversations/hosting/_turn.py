@@ -73,6 +73,8 @@ class HostedTurn:
         images: The attachments of the question.
         deps: The result of the `deps` function, or None.
         tools: The tools of other agents that the searches have found.
+        streams: Whether to send text while the model writes it, or only the final output.
+        options: The `Hosted.run_options` of the agent.
     """
 
     def __init__(self, session: Session, history: NativeHistory, costs: TurnCosts, box: Toolbox) -> None:
@@ -83,6 +85,8 @@ class HostedTurn:
         self.images: Sequence[Image] = ()
         self.deps: Any = None
         self.tools: Sequence[ToolDefinition] = box.offers
+        self.streams = True
+        self.options: Mapping[str, Any] = {}
         self._history = history
         self._costs = costs
         self._box = box
