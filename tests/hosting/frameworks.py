@@ -69,9 +69,9 @@ async def hosting(framework, url, node, *, own=(), output=None, tools=(), kind=H
         yield
 
 
-async def parts_of(node, text, session="anna", *, attachments=(), to="support", **options):
+async def parts_of(node, text, session="anna", *, attachments=(), to="support", timeout_s=120, **options):
     ask = Ask(text=text, session=session, attachments=attachments)
-    async with node.stream(ask, Part, to=to, timeout_s=120, **options) as answer:
+    async with node.stream(ask, Part, to=to, timeout_s=timeout_s, **options) as answer:
         return [part async for part in answer]
 
 
