@@ -102,6 +102,9 @@ async def first_token(bus: str) -> None:
 
 async def host(channel: Channel, bus: str, url: str, framework: str, name: str, durable: bool) -> dict[str, Any]:
     """Host one agent until the parent writes a line."""
+    # The first call of a framework imports modules. On a busy machine, that blocks the node's heartbeats for too long.
+    async with ScriptedServer() as rehearsal:
+        await first_ms(alone(framework, agent_of(framework, rehearsal.url)))
     budget = None if durable else Budget("shared", calls=100, per="team")
     agent = Hosted(agent_of(framework, url), name=name, budget=budget, durable=durable, tools=["shop"] * durable)
     async with Node(bus, agents=[agent]):
