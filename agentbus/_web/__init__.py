@@ -15,7 +15,15 @@ from ..errors import ConfigurationError
 if find_spec("starlette") is None or find_spec("uvicorn") is None:
     raise ConfigurationError("serving HTTP needs Starlette and uvicorn. Run: pip install 'agentbus-network[web]'")
 
-from ._request_checks import MAX_BODY_BYTES, checked_public_url, error_response, is_loopback, web_app
+from ._request_checks import MAX_BODY_BYTES, checked_public_url, error_response, is_loopback, replay_body, web_app
 from ._server import WebServer
 
-__all__ = ["MAX_BODY_BYTES", "WebServer", "checked_public_url", "error_response", "is_loopback", "web_app"]
+__all__ = [
+    "MAX_BODY_BYTES",
+    "WebServer",
+    "checked_public_url",
+    "error_response",
+    "is_loopback",
+    "replay_body",
+    "web_app",
+]

@@ -65,6 +65,16 @@ def error_response(status: int, message: str, headers: Mapping[str, str] | None 
     return JSONResponse({"error": {"message": text, "type": kind or "HttpError", "code": status}}, status, headers)
 
 
+def replay_body(body: bytes, receive: Receive) -> Receive:
+    """Return a `receive` from which the next application can read a body that was already read."""
+    unread = [body]
+
+    async def replay() -> Message:
+        return {"type": "http.request", "body": unread.pop(), "more_body": False} if unread else await receive()
+
+    return replay
+
+
 def is_loopback(host: str) -> bool:
     try:
         return ip_address(host).is_loopback
@@ -138,17 +148,13 @@ class _BodyCheck:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            unread = [await self._read(Request(scope, receive))]
+            receive = replay_body(await self._read(Request(scope, receive)), receive)
         except ClientDisconnect:
             return
         except HTTPException as error:
             await error_response(error.status_code, error.detail)(scope, receive, send)
             return
-
-        async def replay() -> Message:
-            return {"type": "http.request", "body": unread.pop(), "more_body": False} if unread else await receive()
-
-        await self._app(scope, replay, send)
+        await self._app(scope, receive, send)
 
     async def _read(self, request: Request) -> bytes:
         too_large = f"the body is larger than {self._max_bytes:,} bytes. Send less in one request"

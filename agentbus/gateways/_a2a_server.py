@@ -167,7 +167,9 @@ class _A2aHandler(RequestHandler):
             raise errors.UnsupportedOperationError(message=f"the agent {agent!r} does not answer Ask with Part")
         answer = client_of(request).stream(ask, Part, to=agent, trace=trace_of(request))
         head = a2a.Task(context_id=message.context_id, history=[message])
-        return await self._tasks.start(scope, head, answer, durable=chat.durable)
+        task = await self._tasks.start(scope, head, answer, durable=chat.durable)
+        self._tasks.abandon_with(client_of(request), scope, task)
+        return task
 
     async def on_message_send(self, params: a2a.SendMessageRequest, context: ServerCallContext) -> a2a.Task:
         with _call(params, context) as scope, ExitStack() as on_leave:

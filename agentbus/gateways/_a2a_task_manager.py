@@ -30,6 +30,7 @@ from ..messaging._request_call import ON_WAIT
 from ..storage import Bucket, Delete, Put
 from ..storage.turns import TurnInterrupted, TurnNotFound
 from ._a2a_task import ENDED, LiveTask, final_status, status_of
+from ._clients import Client
 
 KEEP_S = 86_400
 """Seconds for which an ended task is stored."""
@@ -105,6 +106,11 @@ class TaskManager:
         found = self._live.get(_key_of(scope, task.head.id))
         if found is not None and not task.durable and not found[1].cancelling():
             found[1].cancel()
+
+    def abandon_with(self, client: Client, scope: str, task: LiveTask) -> None:
+        """Abandon a task when its client loses a right, even if the client is not connected."""
+        if found := self._live.get(_key_of(scope, task.head.id)):
+            client.abort_until_done(found[1], lambda: self.abandon(scope, task))
 
     async def get(self, scope: str, task_id: str) -> a2a.Task:
         found = await self._load(_key_of(scope, task_id))

@@ -34,7 +34,7 @@ class Client:
         agents: The served agents that the client may use.
         budget: The name of the budget that pays for the client's requests, or an empty string.
         tokens: The token bucket of the client's rate, if it has one.
-        connections: A function for each open request, which cuts the request's connection.
+        aborts: A function for each open request and each task that is not durable, which ends that work.
     """
 
     def __init__(self, settings: ClientSettings, ctx: Context, served: Sequence[str]) -> None:
@@ -42,7 +42,17 @@ class Client:
         self.agents = tuple(agent for agent in served if settings.agents is None or agent in settings.agents)
         self.budget = settings.budget.name if settings.budget else ""
         self.tokens = Bucket(settings.rate, ctx.now()) if settings.rate else None
-        self.connections: set[Callable[[], None]] = set()
+        self.aborts: set[Callable[[], None]] = set()
+
+    def abort(self) -> None:
+        """End the client's open work, because the client has lost a right."""
+        for abort in list(self.aborts):
+            abort()
+
+    def abort_until_done(self, work: asyncio.Task[Any], abort: Callable[[], None]) -> None:
+        """Register work that goes on without a connection."""
+        self.aborts.add(abort)
+        work.add_done_callback(lambda _: self.aborts.discard(abort))
 
     def session(self, name: str) -> str:
         """Return the name under which agents store this client's session. An unnamed session stays unnamed."""
@@ -127,15 +137,16 @@ class ClientRegistry:
         except AgentBusError as error:
             self._keep_only(self._by_hash.keys() - {settings.key_sha256})
             return error
-        if old is not None:
-            client.connections = old.connections
+        if old is not None and old.name == client.name and set(old.agents) <= set(client.agents):
+            client.aborts = old.aborts
+        elif old is not None:
+            old.abort()
         self._by_hash[settings.key_sha256] = client
         return None
 
     def _keep_only(self, hashes: set[str]) -> None:
         for digest in self._by_hash.keys() - hashes:
-            for abort in list(self._by_hash.pop(digest).connections):
-                abort()
+            self._by_hash.pop(digest).abort()
 
 
 def _terms(settings: ClientSettings) -> object:

@@ -28,7 +28,7 @@ from ._a2a_server import a2a_routes
 from ._catalog import Catalog
 from ._clients import ClientRegistry
 from ._frontend import Frontend
-from ._mcp_server import mcp_routes
+from ._mcp_http import mcp_routes
 from ._openai_chat import chat_routes
 from ._plain_http import http_routes
 from ._responses import failure_response
@@ -36,6 +36,10 @@ from ._responses import failure_response
 BURST = 200
 """The number of concurrent requests after which we collect garbage."""
 COLLECT_AFTER_S = 0.05
+UNKNOWN_PATH = (
+    "the gateway does not have this path. Use /mcp, /a2a/NAME, /v1/chat/completions, /v1/models, "
+    "/agents/NAME/BEHAVIOR or /openapi.json"
+)
 
 PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRoute]]]] = [
     mcp_routes,
@@ -101,6 +105,7 @@ class Gateway(Agent):
             admission = Middleware(_Admission, registry)
             app = web_app(routes, host=self._host, public_url=self._public_url, middleware=[admission])
             app.add_exception_handler(AgentBusError, _render_failure)
+            app.router.default = error_response(404, UNKNOWN_PATH)
             server = WebServer(
                 app,
                 name="the gateway",
@@ -148,13 +153,13 @@ class _Admission:
             await error_response(429, text, {"Retry-After": str(wait_s)})(scope, receive, send)
         else:
             abort = scope["state"]["abort"]
-            client.connections.add(abort)
+            client.aborts.add(abort)
             self._open += 1
             self._peak = max(self._peak, self._open)
             try:
                 await self._app({**scope, "user": client}, receive, send)
             finally:
-                client.connections.discard(abort)
+                client.aborts.discard(abort)
                 self._open -= 1
                 self._collect_after_burst()
 

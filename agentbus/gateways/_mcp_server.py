@@ -10,19 +10,15 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
-from contextvars import ContextVar
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import mcp_types as types
 from mcp.server import Server
 from mcp.server.context import ServerRequestContext
-from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 from mcp.shared.exceptions import MCPError
-from starlette.routing import BaseRoute, Route
-from starlette.types import Receive, Scope, Send
 
 from .. import __version__
 from ..agents._streamed_replies import Answer
@@ -31,7 +27,6 @@ from ..conversations.tools._codec import CallTool, ToolResult
 from ..errors import AgentBusError, Refused, SchemaMismatch, said
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
-from ._frontend import Frontend
 from ._mcp_approvals import ApprovalPrompt, decide, find_prompt
 from ._mcp_names import ServedTool, served_tools
 from ._responses import Keepalive
@@ -41,8 +36,6 @@ McpRequest = ServerRequestContext[Any, Any]
 HOLD_S = 600.0
 """Seconds for which a request stays open after ``input_required``."""
 INPUT_REQUIRED_SINCE = "2026-07-28"
-
-_http_client: ContextVar[Client] = ContextVar("the client of the HTTP request")
 
 
 @dataclass(slots=True)
@@ -123,7 +116,7 @@ class McpHandlers:
                 if call.prompt is None:
                     return _result("".join(call.texts), failed=call.failed)
                 stack.pop_all()
-                return self._hold(call, call.prompt)
+                return self._hold(call, call.prompt, client)
         except AgentBusError as error:
             return _result(f"{type(error).__name__}: {said(error)}", failed=True)
 
@@ -163,14 +156,17 @@ class McpHandlers:
                     call.texts.append(part.text)
                     await report(part.text or f"calling {part.tool}")
 
-    def _hold(self, call: _OpenCall, prompt: ApprovalPrompt) -> types.InputRequiredResult:
+    def _hold(self, call: _OpenCall, prompt: ApprovalPrompt, client: Client) -> types.InputRequiredResult:
         async def expire() -> None:
-            await asyncio.sleep(HOLD_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(HOLD_S):
+                    await withdrawn.wait()
             del self._held[token]
             await call.aclose()
 
-        token = secrets.token_urlsafe(32)
+        token, withdrawn = secrets.token_urlsafe(32), asyncio.Event()
         self._held[token] = call, asyncio.create_task(expire(), name="call that waits for input")
+        client.abort_until_done(self._held[token][1], withdrawn.set)
         form = types.ElicitRequestFormParams(message=prompt.text, requested_schema={"type": "object", "properties": {}})
         return types.InputRequiredResult(
             input_requests={"approval": types.ElicitRequest(params=form)}, request_state=token
@@ -222,31 +218,3 @@ def _may_approve(client: Client, request: McpRequest) -> bool:
 
 def _result(text: str, *, failed: bool) -> types.CallToolResult:
     return types.CallToolResult(content=[types.TextContent(text=text)], is_error=failed)
-
-
-class _McpEndpoint:
-    """An ASGI application. The SDK's tasks inherit the client from the task of the HTTP request."""
-
-    def __init__(self, sessions: StreamableHTTPSessionManager) -> None:
-        self._sessions = sessions
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        _http_client.set(scope["user"])
-        await self._sessions.handle_request(scope, receive, send)
-
-
-@asynccontextmanager
-async def mcp_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
-    """The route ``/mcp``. Without security settings, the SDK leaves ``Host`` and ``Origin`` to our own check."""
-    handlers = McpHandlers(frontend.catalog, _http_client.get)
-    sessions = StreamableHTTPSessionManager(handlers.server, stateless=True)
-    failure: Exception | None = None
-    async with sessions.run():
-        try:
-            yield [Route("/mcp", _McpEndpoint(sessions))]
-        except Exception as error:  # The SDK's task group would wrap the error in an `ExceptionGroup`.
-            failure = error
-        finally:
-            await handlers.aclose()
-    if failure is not None:
-        raise failure

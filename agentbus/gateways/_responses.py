@@ -17,7 +17,8 @@ from ..errors import AgentBusError, said
 
 KEEPALIVE_S = 15.0
 """Many clients and proxies give up after 60 s of silence."""
-_STREAM_HEADERS = [
+WAITING = b": waiting\n\n"
+STREAM_HEADERS = [
     (b"content-type", b"text/event-stream"),
     (b"cache-control", b"no-store"),
     (b"x-accel-buffering", b"no"),
@@ -31,7 +32,8 @@ def failure_response(error: AgentBusError) -> Response:
 
 
 def event(data: object) -> bytes:
-    return f"data: {json.dumps(data, ensure_ascii=False, separators=(',', ':'))}\n\n".encode()
+    """Encode an event in ASCII, because some clients split lines at characters such as U+2028."""
+    return f"data: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
 
 
 class Keepalive:
@@ -61,18 +63,25 @@ class Keepalive:
 
 
 @asynccontextmanager
-async def _until_disconnected(receive: Receive) -> AsyncGenerator[None, None]:
-    """Cancel the block quietly when the client disconnects. The request's body must have been read."""
+async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], None], None]:
+    """Cancel the block quietly when the client disconnects, or when the yielded function is called.
+
+    The request's body must have been read.
+    """
+
+    def cancel() -> None:
+        if not limit.expired():
+            limit.reschedule(0)
 
     async def watch() -> None:
         while (await receive())["type"] != "http.disconnect":
             pass
-        limit.reschedule(0)
+        cancel()
 
     limit, watcher = asyncio.timeout(None), asyncio.create_task(watch(), name="disconnect")
     try:
         async with limit:
-            yield
+            yield cancel
     except TimeoutError:
         if not limit.expired():
             raise
@@ -82,7 +91,7 @@ async def _until_disconnected(receive: Receive) -> AsyncGenerator[None, None]:
 
 async def while_connected(request: Request, work: Coroutine[Any, Any, Response]) -> Response:
     """Return the response of `work`, which is cancelled if the client leaves."""
-    async with _until_disconnected(request.receive):
+    async with until_disconnected(request.receive):
         return await work
     return Response(status_code=499)
 
@@ -104,17 +113,17 @@ class EventStream(Response):
         async def write(data: bytes, more: bool = True) -> None:
             if not self._started:
                 self._started = True
-                await send({"type": "http.response.start", "status": 200, "headers": _STREAM_HEADERS})
+                await send({"type": "http.response.start", "status": 200, "headers": STREAM_HEADERS})
             await send({"type": "http.response.body", "body": data, "more_body": more})
 
-        async with _until_disconnected(receive), aclosing(self._events):
+        async with until_disconnected(receive), aclosing(self._events):
             try:
-                with Keepalive(lambda: write(b": waiting\n\n")) as keepalive:
+                with Keepalive(lambda: write(WAITING)) as keepalive:
                     async for data in self._events:
                         keepalive.touch()
                         await write(data)
             except AgentBusError as error:
                 if not self._started:
                     raise
-                await write(b"%sdata: %s\n\n" % (self._error_prefix, failure_response(error).body))
+                await write(self._error_prefix + event(json.loads(bytes(failure_response(error).body))))
             await write(b"", more=False)

@@ -128,6 +128,19 @@ async def test_parts_are_events_and_a_late_error_ends_them():
     assert (first, last["error"]["type"]) == ({"text": "one "}, "Refused")
 
 
+async def test_events_have_no_unicode_line_breaks():
+    async with served() as site:
+        response = await site.http.post("/agents/stall/chat", json={"text": "who", "session": "a\u2028b\x85c"})
+    assert "gateway/a\u2028b\x85c" in events(response)[0]["text"]
+
+
+async def test_unknown_path_names_the_known_ones():
+    async with served() as site:
+        response = await site.http.post("/chat/completions", json={})
+    assert response.status_code == 404
+    assert "/v1/chat/completions" in response.json()["error"]["message"]
+
+
 @pytest.mark.parametrize("stream", [False, True])
 async def test_client_that_leaves_cancels_the_turn(stream):
     body = {"model": "stall", "stream": stream, "messages": [{"role": "user", "content": "hang"}]}

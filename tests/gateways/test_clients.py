@@ -108,6 +108,39 @@ async def test_changed_file_admits_and_withdraws_keys(path):
         await until_status(site.http, bert, 401)
 
 
+async def test_client_that_loses_an_agent_is_disconnected(path):
+    anna = add_client(path, "anna", [])
+    async with served(clients=path) as site:
+        stream = asyncio.create_task(ask(site.http, anna, "stall", "hang"))
+        await site.stall.hanging.wait()
+        append(path, 'agents = ["shop"]')
+        with pytest.raises(httpx.TransportError):
+            await stream
+        await site.stall.cancelled.wait()
+        assert await ask(site.http, anna, "stall", "a") == 404
+
+
+async def test_withdrawn_key_ends_work_that_has_no_connection(path, tmp_path):
+    async def unused(context, params):
+        raise AssertionError("the test does not answer")
+
+    anna = add_client(path, "anna", [])
+    APPROVER.save(tmp_path / "anna.key")
+    append(path, 'approver_key = "anna.key"')
+    message = {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "hang"}]}
+    body = {"message": message, "configuration": {"returnImmediately": True}}
+    async with served(clients=path) as site:
+        await site.http.post("/a2a/stall/message:send", json=body, headers=bearer(anna) | {"A2A-Version": "1.0"})
+        await site.stall.hanging.wait()
+        async with site.mcp(key=anna, elicitation_callback=unused) as client:
+            assert (await client.session.call_tool("order", {"item": "boat"}, allow_input_required=True)).request_state
+        (held,) = (task for task in asyncio.all_tasks() if task.get_name() == "call that waits for input")
+        path.write_text("")
+        await site.stall.cancelled.wait()
+        await held
+        assert site.shop.orders == []
+
+
 @pytest.mark.parametrize("name", ["stall", "approvals", "gateway", "laptop"])
 async def test_client_may_not_have_the_name_of_an_agent_or_node(path, name, monkeypatch):
     monkeypatch.setattr("agentbus.gateways._name_conflicts.PROBE_S", 0.2)

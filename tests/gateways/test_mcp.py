@@ -16,7 +16,7 @@ from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
 from tests.security.approvals.world import say, waiting
 
-from .shop import APPROVER, LEGACY, MODERN, Stall, served
+from .shop import APPROVER, LEGACY, MODERN, Stall, events, served
 
 both_versions = pytest.mark.parametrize("mode", [MODERN, LEGACY])
 TRACE = "0af7651916cd43dd8448eb211c80319c"
@@ -75,14 +75,46 @@ async def test_session_and_trace_reach_the_agent():
 
 
 @both_versions
-async def test_client_that_leaves_cancels_the_turn(mode):
-    async with served() as site:
-        async with site.mcp(mode) as client:
-            call = asyncio.create_task(client.call_tool("ask_stall", {"text": "hang"}))
-            await site.stall.hanging.wait()
-            call.cancel()
-            await asyncio.wait([call])
+async def test_cancelled_call_cancels_the_turn(mode):
+    async with served() as site, site.mcp(mode) as client:
+        call = asyncio.create_task(client.call_tool("ask_stall", {"text": "hang"}))
+        await site.stall.hanging.wait()
+        call.cancel()
+        await asyncio.wait([call])
         assert await site.stall.cancelled.wait()
+
+
+async def test_closed_connection_cancels_a_call_of_2025():
+    body = {"jsonrpc": "2.0", "id": 1, "method": "tools/call"}
+    params = {"name": "ask_stall", "arguments": {"text": "hang"}}
+    async with served() as site:
+        async with site.http.stream("POST", "/mcp", json={**body, "params": params}):
+            await site.stall.hanging.wait()
+        assert await site.stall.cancelled.wait()
+
+
+async def test_cancellation_ends_only_the_call_of_its_session():
+    def post(session, method, **fields):
+        headers = {"Mcp-Session-Id": session, "MCP-Protocol-Version": "2025-11-25"}
+        return site.http.post("/mcp/", json={"jsonrpc": "2.0", "method": method, **fields}, headers=headers)
+
+    hello = {"protocolVersion": "2025-11-25", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
+    async with served() as site:
+        sessions = [(await post("", "initialize", id=0, params=hello)).headers["mcp-session-id"] for _ in range(2)]
+        calls = []
+        for session in (*sessions, ""):
+            site.stall.hanging.clear()
+            params = {"name": "ask_stall", "arguments": {"text": "hang"}}
+            calls.append(asyncio.create_task(post(session, "tools/call", id=1, params=params)))
+            await site.stall.hanging.wait()
+        for session, request_id in ((sessions[1], [1]), (sessions[1], 2), ("", 1), (sessions[0], 1)):
+            assert (await post(session, "notifications/cancelled", params={"requestId": request_id})).status_code == 202
+        await site.stall.cancelled.wait()
+        assert events(await calls[0]) == []
+        site.stall.release.set()
+        for call in calls[1:]:
+            assert events(await call)[0]["result"]["content"][0]["text"] == "hang "
+        assert events(await post("", "tools/call", id=1, params={}))[0]["error"]["code"] == types.INVALID_PARAMS
 
 
 async def test_late_and_changed_agents_and_equal_tool_names():
