@@ -31,7 +31,7 @@ from ._frontend import Frontend
 from ._mcp_http import mcp_routes
 from ._openai_chat import chat_routes
 from ._plain_http import http_routes
-from ._responses import failure_response
+from ._responses import escape_line_breaks, failure_response
 
 BURST = 200
 """The number of concurrent requests after which we collect garbage."""
@@ -157,7 +157,7 @@ class _Admission:
             self._open += 1
             self._peak = max(self._peak, self._open)
             try:
-                await self._app({**scope, "user": client}, receive, send)
+                await self._app({**scope, "user": client}, receive, escape_line_breaks(send))
             finally:
                 client.aborts.discard(abort)
                 self._open -= 1

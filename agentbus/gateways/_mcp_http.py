@@ -67,7 +67,7 @@ class _CallStream:
             await self.notify("notifications/progress", params.model_dump(by_alias=True, exclude_none=True))
 
     async def send(self, message: types.JSONRPCMessage) -> None:
-        data = message.model_dump_json(by_alias=True, exclude_none=True, ensure_ascii=True)
+        data = message.model_dump_json(by_alias=True, exclude_none=True)
         await self.write(f"event: message\ndata: {data}\n\n".encode())
 
     async def write(self, data: bytes, *, more: bool = True) -> None:

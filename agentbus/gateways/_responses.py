@@ -8,9 +8,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager
 from typing import Any
 
+from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
 
 from .._web import error_response
 from ..errors import AgentBusError, said
@@ -32,8 +33,23 @@ def failure_response(error: AgentBusError) -> Response:
 
 
 def event(data: object) -> bytes:
-    """Encode an event in ASCII, because some clients split lines at characters such as U+2028."""
-    return f"data: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
+    return f"data: {json.dumps(data, ensure_ascii=False, separators=(',', ':'))}\n\n".encode()
+
+
+def escape_line_breaks(send: Send) -> Send:
+    """Escape Unicode's line breaks in the JSON of server-sent events, because some clients split lines at them."""
+    is_stream = False
+
+    async def send_escaped(message: Message) -> None:
+        nonlocal is_stream
+        if message["type"] == "http.response.start":
+            is_stream = Headers(scope=message).get("content-type", "").startswith("text/event-stream")
+        elif is_stream and not message.get("body", b"").isascii():
+            for character in "\x85\u2028\u2029":
+                message["body"] = message["body"].replace(character.encode(), b"\\u%04x" % ord(character))
+        await send(message)
+
+    return send_escaped
 
 
 class Keepalive:
@@ -125,5 +141,5 @@ class EventStream(Response):
             except AgentBusError as error:
                 if not self._started:
                     raise
-                await write(self._error_prefix + event(json.loads(bytes(failure_response(error).body))))
+                await write(b"%sdata: %s\n\n" % (self._error_prefix, failure_response(error).body))
             await write(b"", more=False)

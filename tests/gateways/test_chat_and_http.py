@@ -129,9 +129,15 @@ async def test_parts_are_events_and_a_late_error_ends_them():
 
 
 async def test_events_have_no_unicode_line_breaks():
+    session = "a\u2028b\u2029c\x85d"
+    ask = {"text": "who", "session": session}
+    call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "ask_stall", "arguments": ask}}
+    message = {"messageId": "1", "contextId": session, "role": "ROLE_USER", "parts": [{"text": "who"}]}
+    bodies = {"/agents/stall/chat": ask, "/mcp": call, "/a2a/stall/message:stream": {"message": message}}
     async with served() as site:
-        response = await site.http.post("/agents/stall/chat", json={"text": "who", "session": "a\u2028b\x85c"})
-    assert "gateway/a\u2028b\x85c" in events(response)[0]["text"]
+        for path, body in bodies.items():
+            response = await site.http.post(path, json=body, headers={"A2A-Version": "1.0"})
+            assert f"gateway/{session}" in json.dumps(events(response), ensure_ascii=False)
 
 
 async def test_unknown_path_names_the_known_ones():

@@ -113,7 +113,7 @@ async def test_cancellation_and_deadlines_reach_the_mcp_server(url):
         await server.cancelled.wait()
         server.cancelled.clear()
         with pytest.raises(DeadlineExceeded):
-            await call(node, "wait", timeout_s=1)
+            await call(node, "wait", timeout_s=2)
         await server.cancelled.wait()
 
 
