@@ -39,6 +39,8 @@ CLOSE_S = 0.25
 """How long a stopping node waits for a working stream to acknowledge its last entries."""
 RUNNING_S = 6 * 3600.0
 """Seconds between two ``running`` entries. They replace the ``started`` entry when that expires."""
+RETRY_S = 10.0
+"""Seconds until a node whose entries were not stored writes ``running``. The time doubles up to `RUNNING_S`."""
 _PRIVATE = "_agentbus_private"
 
 
@@ -122,15 +124,34 @@ def keep_private(error: BaseException) -> None:
 
 def error_fields(error: BaseException) -> dict[str, Any]:
     """Return the type, text and stack of an error. The stack includes the errors that caused it, without their text."""
-    chain: list[BaseException] = []
-    link: BaseException | None = error
-    while link is not None and len(chain) < 4:
-        chain.append(link)
-        link = link.__cause__ or (None if link.__suppress_context__ else link.__context__)
-    private = any(_PRIVATE in vars(each) for each in chain)
+    chain = [error]
+    while len(chain) < 4 and (causes := _causes(chain[-1])):
+        chain.append(causes[0])
+    private = _is_private(error)
     stack = "\nwhich caused:\n".join(f"{_stack(each, private)}{type(each).__name__}" for each in reversed(chain))
     text = "" if private else said(error)[:TEXT_CHARACTERS]
     return {"error_type": type(error).__name__[:200], "text": text, "stack": stack[-STACK_CHARACTERS:]}
+
+
+def _causes(error: BaseException) -> list[BaseException]:
+    """Return the direct causes of an error. Those of a group are its members."""
+    if isinstance(error, BaseExceptionGroup):
+        return list(cast("BaseExceptionGroup[BaseException]", error).exceptions)
+    cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+    return [] if cause is None else [cause]
+
+
+def _is_private(error: BaseException) -> bool:
+    """Return whether an error or any of its causes is private. An error's text often quotes its causes."""
+    left, seen = [error], set[int]()
+    while left:
+        each = left.pop()
+        if _PRIVATE in vars(each):
+            return True
+        if id(each) not in seen:
+            seen.add(id(each))
+            left += _causes(each)
+    return False
 
 
 def _stack(error: BaseException, private: bool) -> str:
@@ -168,6 +189,7 @@ class HistoryWriter:
         self._refresh: asyncio.TimerHandle | None = None
         self._context = contextvars.Context()
         self._sent = 0
+        self._retry_s = RETRY_S
         self._hosting = self._closed = self._created = False
         # A node that may not create the stream does not know that it exists.
         self._works = not isinstance(bus.transport, RestrictedTransport) or bus.transport.makes_streams
@@ -227,12 +249,12 @@ class HistoryWriter:
         self.add("started" if hosting else "stopped")
         self._plan_refresh()
 
-    def _plan_refresh(self) -> None:
+    def _plan_refresh(self, after_s: float = RUNNING_S) -> None:
         if self._refresh is not None:
             self._refresh.cancel()
         # A realm in memory ends with its process, and a simulation detects deadlocks by the absence of timers.
         if self._hosting and not self._bus.transport.url.startswith("memory:"):
-            self._refresh = self._bus.loop.call_later(RUNNING_S, self._still_running, context=self._context)
+            self._refresh = self._bus.loop.call_later(after_s, self._still_running, context=self._context)
 
     def _still_running(self) -> None:
         self.add("running")
@@ -253,8 +275,17 @@ class HistoryWriter:
             self._send()
             self._works = all(await asyncio.gather(*self._stores))
             self._stores = []
-            if not self._works:
+            if self._works:
+                self._retry_s = RETRY_S
+            else:
+                self._announce_again()
                 await asyncio.sleep(STORE_S)
+
+    def _announce_again(self) -> None:
+        """Plan an early ``running`` entry. Without the lost ``started`` entry, nobody would miss this node."""
+        if self._refresh is not None and self._refresh.when() > self._bus.loop.time() + self._retry_s:
+            self._plan_refresh(self._retry_s)
+            self._retry_s = min(2 * self._retry_s, RUNNING_S)
 
     def _send(self) -> None:
         """Start storing all queued entries, in order."""

@@ -9,10 +9,11 @@ The labels contain no node name, because the default name is a random id. Promet
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
@@ -25,6 +26,8 @@ from ..runtime._durable_worker import DurableWorker
 if TYPE_CHECKING:
     from ..runtime._agent_runner import AgentRunner
     from ..runtime._node import Node
+
+T = TypeVar("T")
 
 MAX_AGENTS = 200
 """A node with more agents sums them by class."""
@@ -81,64 +84,66 @@ Samples = defaultdict[tuple[_Family, str, str], float]
 """The values of an agent or a class, by family and the values of its two further labels."""
 
 
-def _add(samples: Samples, cell: AgentRunner) -> None:
-    """Add the counters of an agent."""
-    statistics = cell.statistics()
-    samples[RESTARTS, "", ""] += statistics.restarts
-    for behavior, counters in statistics.behaviors.items():
-        for outcome in OUTCOMES:
-            samples[MESSAGES, behavior, outcome] += getattr(counters, outcome)
-    for families, named in (
-        (OF_BEHAVIORS, statistics.behaviors),
-        (OF_TOOLS, statistics.tools),
-        (OF_MODELS, statistics.models),
-    ):
-        for name, each in named.items():
-            for field, family in families.items():
-                samples[family, name, ""] += getattr(each, field)
-    for name, model in statistics.models.items():
-        samples[TOKENS, name, "input"] += model.input_tokens
-        samples[TOKENS, name, "output"] += model.output_tokens
+def _by_name(mappings: Iterable[Mapping[str, T]]) -> dict[str, list[T]]:
+    """Group the values of several mappings by their keys."""
+    groups = defaultdict[str, list[T]](list)
+    for mapping in mappings:
+        for name, value in mapping.items():
+            groups[name].append(value)
+    return groups
 
 
-def _add_times(times: dict[str, TimeHistogram], cell: AgentRunner) -> None:
-    for name, worker in cell.workers.items():
-        if worker.times is not None:
-            behavior = name.removeprefix(TURNS_OF)
-            if behavior not in times:
-                times[behavior] = TimeHistogram()
-            times[behavior].merge(worker.times)
+def _total(group: Iterable[object], field: str) -> float:
+    return sum(map(attrgetter(field), group))
 
 
 class _AgentSums:
-    """The values of one agent, or the sums of a class."""
+    """The values of one agent, or the sums of a class.
+
+    Agents are added together, and each field is summed in one pass. The work in Python then grows with the number of
+    series, and hardly with the number of agents.
+    """
 
     def __init__(self) -> None:
         self.samples: Samples = defaultdict(float)
-        self.times: dict[str, TimeHistogram] = {}
-        self._consumers: set[tuple[str, type]] = set()
+        self.times = defaultdict[str, TimeHistogram](TimeHistogram)
 
-    def add_counters(self, cell: AgentRunner) -> None:
-        _add(self.samples, cell)
-        _add_times(self.times, cell)
+    def add_counters(self, cells: Sequence[AgentRunner]) -> None:
+        samples, agents = self.samples, [cell.statistics() for cell in cells]
+        samples[RESTARTS, "", ""] += _total(agents, "restarts")
+        behaviors = _by_name(agent.behaviors for agent in agents)
+        tools, models = _by_name(agent.tools for agent in agents), _by_name(agent.models for agent in agents)
+        for name, group in behaviors.items():
+            for outcome in OUTCOMES:
+                samples[MESSAGES, name, outcome] += _total(group, outcome)
+        for families, groups in ((OF_BEHAVIORS, behaviors), (OF_TOOLS, tools), (OF_MODELS, models)):
+            for name, group in groups.items():
+                for field, family in families.items():
+                    samples[family, name, ""] += _total(group, field)
+        for name, group in models.items():
+            samples[TOKENS, name, "input"] += _total(group, "input_tokens")
+            samples[TOKENS, name, "output"] += _total(group, "output_tokens")
+        for name, workers in _by_name(cell.workers for cell in cells).items():
+            if timed := [worker.times for worker in workers if worker.times is not None]:
+                self.times[name.removeprefix(TURNS_OF)].merge(*timed)
 
-    def add_gauges(self, cell: AgentRunner, *, by_name: bool) -> None:
-        samples = self.samples
-        samples[AGENTS, cell.state, ""] += 1
-        samples[QUEUED, "", ""] += sum(worker.queued for worker in cell.workers.values())
-        for worker in cell.workers.values():
-            # Agents with the same durable name report the same backlog.
-            if type(worker) is DurableWorker and (worker.durable, worker.spec.type) not in self._consumers:
-                self._consumers.add((worker.durable, worker.spec.type))
-                name = worker.durable if by_name else worker.on_spec.durable or ""
-                samples[WAITING, name, ""] += worker.backlog.waiting
-                samples[RETRYING, name, ""] += worker.backlog.retrying
+    def add_gauges(self, cells: Sequence[AgentRunner], *, by_name: bool) -> None:
+        samples, workers = self.samples, [worker for cell in cells for worker in cell.workers.values()]
+        for state, count in Counter(cell.state for cell in cells).items():
+            samples[AGENTS, state, ""] += count
+        samples[QUEUED, "", ""] += _total(workers, "queued")
+        # Agents with the same durable name report the same backlog.
+        consumers = {(each.durable, each.spec.type): each for each in workers if type(each) is DurableWorker}
+        for worker in consumers.values():
+            name = worker.durable if by_name else worker.on_spec.durable or ""
+            samples[WAITING, name, ""] += worker.backlog.waiting
+            samples[RETRYING, name, ""] += worker.backlog.retrying
 
     def copy(self) -> _AgentSums:
         other = _AgentSums()
         other.samples.update(self.samples)
         for behavior, times in self.times.items():
-            other.times.setdefault(behavior, TimeHistogram()).merge(times)
+            other.times[behavior].merge(times)
         return other
 
 
@@ -158,7 +163,7 @@ class NodeCollector:
 
     def retire(self, cell: AgentRunner) -> None:
         """Keep the counters of an agent that is being removed."""
-        self._retired[type(cell.agent).__name__].add_counters(cell)
+        self._retired[type(cell.agent).__name__].add_counters([cell])
         self._retired_unhandled += cell.unhandled
 
     def collect(self) -> Iterator[Metric]:
@@ -185,12 +190,14 @@ class NodeCollector:
         by_class = len(node.cells) > MAX_AGENTS
         if by_class:
             sums.update({("*", kind): retired.copy() for kind, retired in self._retired.items()})
+        groups = defaultdict[tuple[str, str], list["AgentRunner"]](list)
         for name, cell in node.cells.items():
             kind = type(cell.agent)
             label = "*" if by_class else default_name(kind) if name == node.name else name
-            each = sums[label, kind.__name__]
-            each.add_counters(cell)
-            each.add_gauges(cell, by_name=label == name)
+            groups[label, kind.__name__].append(cell)
+        for who, cells in groups.items():
+            sums[who].add_counters(cells)
+            sums[who].add_gauges(cells, by_name=all(cell.name == who[0] for cell in cells))
         return sums
 
     def _of_node(self) -> Iterator[Metric]:

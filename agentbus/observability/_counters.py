@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from operator import add
 from typing import Protocol
 
 AT_ONCE = 1_000
@@ -95,10 +94,10 @@ class TimeHistogram:
         self.counts[bisect_left(TIME_BOUNDS_S, took_s / count)] += count
         self.sum_s += took_s
 
-    def merge(self, other: TimeHistogram) -> None:
-        """Add the counts of another histogram."""
-        self.counts = list(map(add, self.counts, other.counts))
-        self.sum_s += other.sum_s
+    def merge(self, *others: TimeHistogram) -> None:
+        """Add the counts of other histograms."""
+        self.counts = list(map(sum, zip(self.counts, *(other.counts for other in others), strict=True)))
+        self.sum_s += sum(other.sum_s for other in others)
 
 
 @dataclass(slots=True)

@@ -136,6 +136,7 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
 
         async with opened(tmp_path, url, read_only=True, signer=(shop.anna, b"")) as page:
             assert page.dashboard.link.partition("?")[2] == link.partition("?")[2]
+            await view(page, "history?q=action+dismiss", lambda v: v["entries"])
             entries = (await view(page, "history?q=action"))["entries"]
             done = [entry["summary"].split()[0] for entry in entries if entry["kind"] == "action"]
             assert done == ["Dismissed:", "Cancelled", "Refused", "Dropped", "Retried"]

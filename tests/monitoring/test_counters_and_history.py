@@ -9,7 +9,8 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, HandlerFailed, Node, Supervision, rpc
 from agentbus.conversations import Ask, Part
 from agentbus.errors import Unauthorized
-from agentbus.messaging._realm_event_history import follow_history, history_spec
+from agentbus.messaging import _realm_event_history
+from agentbus.messaging._realm_event_history import error_fields, follow_history, history_spec, keep_private
 from agentbus.observability._counters import Backlog
 from agentbus.security.realm import _permissions
 from agentbus.testing import Simulation
@@ -106,6 +107,22 @@ def test_equal_failures_are_counted_in_one_entry_a_second_with_the_latest_text()
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.parametrize("private", [False, True])
+async def test_the_entry_for_a_task_group_has_the_failed_task_and_keeps_its_text_private(private):
+    async def look_up():
+        error = KeyError("anna's address")
+        if private:
+            keep_private(error)
+        raise error
+
+    with pytest.raises(ExceptionGroup) as caught:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(look_up())
+    fields = error_fields(caught.value)
+    assert "in look_up" in fields["stack"]
+    assert ("anna" in repr(fields)) is not private
+
+
 class Fragile(Agent):
     supervision = Supervision(max_restarts=1)
 
@@ -196,5 +213,24 @@ async def test_a_realm_without_the_stream_works_and_a_push_adds_it_for_operators
                 await history_of(shop)
             await shop.stop()
             await until(lambda: entries[-1].kind == "stopped")
+    finally:
+        world.stop()
+
+
+async def test_a_node_that_started_before_the_push_enters_the_history(tmp_path, monkeypatch):
+    monkeypatch.setattr(_realm_event_history, "RETRY_S", 0.05)
+    monkeypatch.setattr(_realm_event_history, "STORE_S", 0.5)
+    with monkeypatch.context() as older:
+        older.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
+        world = World(tmp_path)
+    world.start()
+    try:
+        async with world.node("early", {"clerk": Clerk()}) as node:
+            await until(lambda: node.bus.shared(_realm_event_history.HistoryWriter)._retry_s > 0.05)
+            assert (await agentbus("realm", "push", str(world.realm.folder))).status == 0
+            async with world.node("anna", role="operator") as operator:
+                entries = await history_of(operator)
+                await until(lambda: entries)
+                assert (entries[0].node, entries[0].kind) == ("early", "running")
     finally:
         world.stop()
