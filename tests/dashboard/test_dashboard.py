@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import signal
 import subprocess
 import sys
@@ -217,6 +218,19 @@ async def test_search_reads_entries_that_are_not_in_memory(tmp_path, url, monkey
         first = await view(page, "history")
         rest = await view(page, f"history?before={first['before']}")
         assert [e["error"] for e in first["entries"] + rest["entries"]] == [f"<{n}>" for n in reversed(range(150))]
+
+
+async def test_the_history_goes_on_after_the_broker_has_lost_its_storage(tmp_path, server):
+    async with Node(server.url, realm="shop", agents=[Stock()]) as node, opened(tmp_path, server.url) as page:
+        for _ in range(20):
+            node.bus.shared(HistoryWriter).add("failure", agent="old")
+        await view(page, "history?q=old", lambda v: len(v["entries"]) == 20)
+        server.kill()
+        shutil.rmtree(server.folder / "js")
+        server.start()
+        await until(lambda: node.connections > 1 and node.transport.connected)
+        await fail(node, "oars")
+        await view(page, "history?q=oars", lambda v: v["entries"])
 
 
 async def test_a_tile_shows_the_steps_of_healing(tmp_path, url):

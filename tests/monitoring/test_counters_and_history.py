@@ -220,6 +220,7 @@ async def test_a_realm_without_the_stream_works_and_a_push_adds_it_for_operators
 async def test_a_node_that_started_before_the_push_enters_the_history(tmp_path, monkeypatch):
     monkeypatch.setattr(_realm_event_history, "RETRY_S", 0.05)
     monkeypatch.setattr(_realm_event_history, "STORE_S", 0.5)
+    monkeypatch.setattr(_realm_event_history, "RUNNING_S", 0.5)  # the longest time between two attempts
     with monkeypatch.context() as older:
         older.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
         world = World(tmp_path)

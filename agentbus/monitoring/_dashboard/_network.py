@@ -27,7 +27,7 @@ from ...messaging._realm_event_history import HistoryEntry, follow_history, hist
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from ...runtime._node_identity_interface import NodeIdentity
-from ...transports._interface import Headers, Inspecting, StoredMessage
+from ...transports._interface import Consumption, Headers, Inspecting, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures
 from ._history_index import RECENT, HistoryIndex, put_newest
 from ._incidents import SHOWN_S, Incidents
@@ -43,6 +43,8 @@ FIRST_FACTS_S = 4.0
 """How long a request waits for fresh facts after a time without polling."""
 RECONNECT_S = 10.0
 """The time that nodes have to reconnect after the dashboard has reconnected."""
+REPLAY_S = 30.0
+"""How long the stored steps of healing are read. Later steps arrive as live events."""
 SEARCH_S = 60.0
 """How long the result of a search through the whole stream is reused."""
 
@@ -84,7 +86,8 @@ class NetworkFacts:
         self._watched_until = self._judge_from = 0.0
         self._connections = node.connections
         self._fresh: dict[str, asyncio.Event] = {}
-        self._history_read = False
+        self._reading: Consumption | None = None
+        self._history_read = self._replayed = False
         self._searches: dict[object, tuple[float, list[HistoryEntry]]] = {}
         self._searching = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
@@ -122,6 +125,8 @@ class NetworkFacts:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self._reading is not None:
+            self._reading.stop()
         for close in self._closers:
             close()
 
@@ -226,9 +231,14 @@ class NetworkFacts:
     # -- history -----------------------------------------------------------------------------------------------------
 
     async def _read_history(self) -> None:
-        """Subscribe on first use, and wait until the stored entries have arrived."""
-        if self._history_read:
-            return
+        """Subscribe on first use, and wait until the stored entries have arrived. Start again if the stream is new."""
+        if self._reading is not None:
+            if not await self._history_was_lost():
+                return
+            self._reading.stop()
+            self._reading, self._history_read, self.history.sequence = None, False, 0
+            self.history.recent.clear()
+            self._searches.clear()
         transport = self.node.transport
         assert isinstance(transport, Inspecting)
         reading = await follow_history(transport, self.realm, self.history.add, after=self.history.sequence)
@@ -237,8 +247,10 @@ class NetworkFacts:
         except BaseException:
             reading.stop()
             raise
-        self._closers.append(reading.stop)
-        self.spawn(self._replay_healing(), "healing log")
+        self._reading = reading
+        if not self._replayed:
+            self._replayed = True
+            self.spawn(self._replay_healing(), "healing log")
         # The last entry may be malformed and never arrive, so two seconds without progress also end the wait.
         stalled = 0
         while state.messages and self.history.sequence < state.last and stalled < 40:
@@ -246,6 +258,17 @@ class NetworkFacts:
             await asyncio.sleep(0.05)
             stalled = stalled + 1 if self.history.sequence == before else 0
         self._history_read = True
+
+    async def _history_was_lost(self) -> bool:
+        """Return whether the stream numbers its entries from 1 again, as it does when a broker loses its storage."""
+        transport, spec, seen = self.node.transport, history_spec(self.realm), self.history.sequence
+        assert isinstance(transport, Inspecting)
+        try:
+            state = await transport.stream_state(spec.name)
+        except StorageFailed:
+            await transport.ensure_stream(spec)
+            state = await transport.stream_state(spec.name)
+        return state.last < seen
 
     async def search(self, key: object, wanted: Callable[[HistoryEntry], bool], limit: int) -> list[HistoryEntry]:
         """Return the newest `limit` entries that are `wanted`. Equal searches must have the same `key`."""
@@ -312,4 +335,8 @@ class NetworkFacts:
                         self.incidents.on_action(action, "", stored.time_s)
 
         with suppress(AgentBusError):  # The stream does not exist if nothing was ever stored.
-            self._closers.append((await self.node.transport.follow(stream, subjects, receive, after=0)).stop)
+            reading = await self.node.transport.follow(stream, subjects, receive, after=0)
+            try:
+                await asyncio.sleep(REPLAY_S)
+            finally:
+                reading.stop()
