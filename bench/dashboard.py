@@ -12,6 +12,7 @@ import os
 import sys
 import tempfile
 import time
+from asyncio.subprocess import Process
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
@@ -38,12 +39,12 @@ async def host(url: str, name: str) -> None:
         await node.run()
 
 
-def cpu_s(processes) -> float:
+def cpu_s(processes: list[Process]) -> float:
     fields = [Path(f"/proc/{each.pid}/stat").read_text().rpartition(")")[2].split() for each in processes]
     return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
 
-async def start(stack: AsyncExitStack, home: str, *words: str):
+async def start(stack: AsyncExitStack, home: str, *words: str) -> tuple[Process, bytes]:
     """Start a Python program, and return its process and its first line."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", *words, stdout=asyncio.subprocess.PIPE, env={**os.environ, "AGENTBUS_HOME": home}
@@ -55,6 +56,7 @@ async def start(stack: AsyncExitStack, home: str, *words: str):
         await process.communicate()
 
     stack.push_async_callback(end)
+    assert process.stdout is not None
     return process, await process.stdout.readline()
 
 
@@ -69,8 +71,10 @@ async def main() -> None:
         nodes, printed = [process for process, _ in hosts], json.loads(line)
         page = await stack.enter_async_context(httpx.AsyncClient(base_url=printed["url"], trust_env=False, timeout=30))
         await page.get(printed["link"])
-        listener, polls = await stack.enter_async_context(Node(url)), []
-        listener.transport.subscribe("$SRV.STATS", lambda *_: polls.append(time.monotonic()))
+        listener, polls = await stack.enter_async_context(Node(url)), list[float]()
+        listener.transport.subscribe(
+            "$SRV.STATS", lambda _subject, _body, _reply, _headers: polls.append(time.monotonic())
+        )
 
         assert (await page.get("/api/problems")).json()["view"]["agents"] == NODES * AGENTS
         await asyncio.sleep(3)
@@ -90,7 +94,7 @@ async def main() -> None:
         await asyncio.sleep(8)
         print(f"rounds in 8 s while nothing watches: {len(polls)}; bar 0")
 
-        took = []
+        took: list[float] = []
         await page.get("/api/problems")
         for number in range(KILLS):
             await asyncio.sleep(0.5 * number)  # kills at different moments between two rounds

@@ -137,6 +137,7 @@ class Incidents:
                 self.step(node, "healed", "answers again", "", now_s, epoch)
             elif epoch and not incident.open and incident.steps[-1].stage == "detected" and quiet_s > SUSPICION_S:
                 incident.steps.pop()
-                incident.stage = "injected" if incident.steps and incident.steps[-1].stage == "injected" else "healed"
-                if not incident.steps:
+                left = incident.steps
+                incident.stage = "injected" if left and left[-1].stage == "injected" else "healed"
+                if not left:
                     del self.nodes[node]
