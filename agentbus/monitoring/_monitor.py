@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
 
 from .._validation import shown
 from ..errors import ConfigurationError
@@ -19,11 +18,9 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from .._web import WebServer, is_loopback, web_app
+from ..runtime._agent_runner import AgentRunner
+from ..runtime._node import Node
 from ._prometheus import NodeCollector
-
-if TYPE_CHECKING:
-    from ..runtime._agent_runner import AgentRunner
-    from ..runtime._node import Node
 
 MAX_CONNECTIONS = 256
 

@@ -39,6 +39,8 @@ from ._turn import Adapter, HostedTurn, streamed
 
 if TYPE_CHECKING:
     from langchain_core.tools import BaseTool
+else:
+    BaseTool = Any  # Type hints stay readable at run time without importing LangChain.
 
 FRAMEWORKS = {
     ("pydantic_ai", "AbstractAgent"): "pydantic-ai",
