@@ -62,8 +62,11 @@ def test_requests_streams_events_and_jobs_cross_versions(server, serving, callin
         command = [sys.executable, "-m", "agentbus", "doctor", "--url", server.url, "--json", "--timeout", "30"]
         doctor = subprocess.run(command, capture_output=True, check=False)
     problems = [json.loads(line)["problem"] for line in doctor.stdout.splitlines()]
-    assert problems == (["Node server runs a version of agentbus before 0.2.0."] if serving == OLD else [])
-    assert doctor.returncode == len(problems)
+    of_an_old_node = [
+        "Stream agentbus_default_history does not exist, so failures and restarts are not recorded.",
+        "Node server runs a version of agentbus before 0.2.0.",
+    ]
+    assert (doctor.returncode, problems) == ((1, of_an_old_node) if serving == OLD else (0, []))
 
 
 def test_data_of_the_last_release_opens_completely(server):
