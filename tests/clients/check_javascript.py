@@ -158,7 +158,7 @@ def test_the_page_shows_the_answer(served: dict[str, str]) -> None:
 
 
 async def test_python_asks_the_agent_in_javascript(served: dict[str, str]) -> None:
-    connected, _, _ = PROGRAM.partition("// Ask.")
+    connected, _, _ = PROGRAM.partition("// Send requests.")
     (FOLDER / "oven.mjs").write_text(f"{connected}{blocks('js')[4]}await nc.flush();\nconsole.log('ready');\n")
     variables = {**os.environ, "SERVER": served["url"], "PASSWORD": served["password"]}
     oven = await asyncio.create_subprocess_exec("node", "oven.mjs", cwd=FOLDER, env=variables, stdout=subprocess.PIPE)

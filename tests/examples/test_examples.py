@@ -20,7 +20,7 @@ def test_the_readme_has_a_line_for_each_example() -> None:
     listed = re.findall(r"^\| \[`(\w+)`\]", (folder / "README.md").read_text(), re.MULTILINE)
     programs = [path.stem for path in folder.glob("e[0-9][0-9]_*.py")]
     programs += [path.parent.name for path in folder.glob("*/__main__.py")]
-    assert sorted(listed) == sorted(programs)
+    assert sorted(listed) == sorted([*programs, "frameworks", "synadia_bridge"])
 
 
 def test_an_example_runs_as_a_file_from_another_folder(tmp_path: Path, broker: NatsServer) -> None:

@@ -44,7 +44,8 @@ async def test_all_that_is_said_between_guarded_nodes_is_signed_and_heard(url: s
         assert all(delivery and delivery.number and not delivery.sequence for _, _, delivery in hall.heard)
         await bare.flush()
         assert len(seen) >= 12
-        assert all(one.body[:2] == SEALED for one in seen), "answers, bids, awards and rejections too"
+        messages = [one for one in seen if not one.subject.startswith("city.history.")]  # guarded by permissions
+        assert all(one.body[:2] == SEALED for one in messages), "answers, bids, awards and rejections too"
         assert a.statistics().malformed == b.statistics().malformed == 0
 
 

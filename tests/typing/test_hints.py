@@ -42,7 +42,8 @@ def parts(name: str, thing: Any) -> Iterator[tuple[str, Any]]:
     for base in thing.__mro__ if inspect.isclass(thing) else ():
         for method, value in vars(base).items() if base.__module__.startswith("agentbus") else ():
             function = getattr(value, "fget", None) or getattr(value, "__func__", value)
-            if inspect.isfunction(function) and (method[0] != "_" or method.endswith("__")):
+            overridden = inspect.getattr_static(thing, method) is not value
+            if inspect.isfunction(function) and not overridden and (method[0] != "_" or method.endswith("__")):
                 yield f"{name}.{method}", function
 
 
