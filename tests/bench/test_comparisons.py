@@ -62,16 +62,16 @@ def test_an_interpreter_that_is_not_there_is_a_missing_peer(monkeypatch: pytest.
 
 def test_the_command_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "out" / "found.json"
-    assert command.main(["--only", "jobs", "--quick", "--rounds", "2", "--json", str(file)]) == 0
+    assert command.main(["--only", "declaring", "--quick", "--rounds", "2", "--json", str(file)]) == 0
     printed = capsys.readouterr().out
-    assert BY_NAME["jobs"].comparisons[0].title.split()[0] in printed
+    assert BY_NAME["declaring"].comparisons[0].title.split()[0] in printed
     assert f"protobuf {machine.description()['versions']['protobuf']}" in printed
     found = json.loads(file.read_text())
     told = found["figures"][0]["comparisons"][0]
     assert told["ratio"]["rounds"] == 2
     assert told["why"] == ""
     assert 0 < told["ratio"]["least"] <= told["ratio"]["median"] <= told["ratio"]["greatest"]
-    assert len(found["figures"][0]["runs"][BY_NAME["jobs"].sides[0].name]) == 2
+    assert len(found["figures"][0]["runs"][BY_NAME["declaring"].sides[0].name]) == 2
     assert found["about"]["python"].endswith(".".join(map(str, sys.version_info[:3])))
     assert "<svg" in file.with_suffix(".html").read_text()
 

@@ -316,7 +316,7 @@ async def test_a_misspelt_number_is_named_as_the_file_has_it(server: NatsServer,
     words = ("--rate", "40", "--duration", "0.5", "echo", "Reading", "--data", "-")
     ended = await load(server, realm, *words, stdin='[{"room": "{{número}}"}, {"room": "{{número}}"}]')
     assert set(rooms(node, "echo")) == {"{{número}}"}
-    assert ended.err.startswith("{{número}} is sent as text: ")
+    assert ended.err.startswith("{{número}} is sent as text. ")
     right = await load(server, realm, *words, stdin='[{"room": "{{number}}"}]')
     assert "as text" not in right.err
 

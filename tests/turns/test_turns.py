@@ -120,7 +120,7 @@ async def test_errors_end_a_turn_and_are_kept(url: str) -> None:
                 await anext(again)
         assert await ask(node, "catch") == ["catch", *["KeyError: 'count'"] * 2]
         assert done == ["failed"] * 2
-        with pytest.raises(PayloadTooLarge, match=r"put it into ctx\.content"):
+        with pytest.raises(PayloadTooLarge, match=r"Put it into ctx\.content"):
             await ask(node, "large")
 
 

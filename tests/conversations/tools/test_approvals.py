@@ -365,7 +365,7 @@ def test_other_desks_and_none() -> None:
         client = await sim.node("client", agents=[talker])
         assert await talk(client, "a boat 20000") == ("ordered: a boat", ["spending"])
         with pytest.raises(
-            ConfigurationError, match=r"person's approval \(spending\), but node 'branch' has no approvals agent"
+            ConfigurationError, match=r"person's approval \(spending\), and node 'branch' has no approvals agent"
         ):
             await sim.node("branch", agents=[Shop()])
         with pytest.raises(
