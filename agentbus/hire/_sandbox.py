@@ -10,6 +10,7 @@ Reference: WebAssembly System Interface, preview 1. Wasmtime, "Deterministic Was
 
 from __future__ import annotations
 
+import atexit
 import struct
 import threading
 from collections.abc import Callable
@@ -128,6 +129,13 @@ def _compiled(module: bytes) -> wasmtime.Module:
     import wasmtime
 
     return wasmtime.Module(_engine(), module)
+
+
+@atexit.register
+def release_cached_modules() -> None:
+    """Free the cached objects while wasmtime's library is loaded. Later, their destructors would print tracebacks."""
+    _compiled.cache_clear()
+    _engine.cache_clear()
 
 
 def _run(binary: bytes, system: _System, fuel: int, memory: int) -> str:
