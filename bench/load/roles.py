@@ -32,8 +32,8 @@ async def host(channel: Channel, *, settings: dict[str, Any], places: list[int])
                     break
                 channel.tell("count", received=targets.heard.received)
             result = {**await targets.finish(), "processor": strain.processor(), "loop_lag_s": strain.lag_s()}
-        if told["finish"] == "clear":
-            await targets.clear()
+    if told["finish"] == "clear":
+        await targets.clear()
     return result
 
 

@@ -11,8 +11,9 @@ from typing import Any
 
 from agentbus import Agent, Context, Node, StreamLimits, on, rpc
 from agentbus.load._latency_histograms import Latencies, Seconds
+from agentbus.messaging._realm_event_history import history_spec
 from agentbus.transports import open_transport
-from agentbus.transports._interface import Headers, Transport
+from agentbus.transports._interface import Transport
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 
 from .settings import Settings, agent_name
@@ -133,22 +134,21 @@ class Targets:
         }
 
     async def clear(self) -> None:
-        """Deletes the test's streams from the server."""
-        if self._settings.pattern != "durable" or self._settings.together:
+        """Delete the test's streams from the server. The node must have stopped, or it would create them again."""
+        if self._settings.together:
             return
-        for name in list(self.node.cells):  # who still consumes would miss the stream, and make it again
-            await self.node.remove(name)
-        for stream in (self.node.streams.log, self.node.streams.dead, self.node.streams.seen):
-            answered = asyncio.Event()
+        streams, realm = self.node.streams, self._settings.realm
+        async with Node(self._settings.url, realm=realm) as node:
+            for stream in (streams.log, streams.dead, streams.seen, history_spec(realm).name):
+                await _delete_stream(node.transport, stream)
 
-            def done(
-                subject: str, body: bytes, reply: str, headers: Headers | None, answered: asyncio.Event = answered
-            ) -> None:
-                answered.set()
 
-            inbox = f"_INBOX.load.{secrets.token_hex(8)}"
-            subscription = self._transport.subscribe(inbox, done)
-            self._transport.send(f"$JS.API.STREAM.DELETE.{stream}", b"", inbox)
-            async with asyncio.timeout(60.0):
-                await answered.wait()
-            subscription.unsubscribe()
+async def _delete_stream(transport: Transport, stream: str) -> None:
+    """Wait for any reply, because the stream may not exist, and the server may have no JetStream."""
+    answered = asyncio.Event()
+    inbox = f"_INBOX.load.{secrets.token_hex(8)}"
+    subscription = transport.subscribe(inbox, lambda *_: answered.set())
+    transport.send(f"$JS.API.STREAM.DELETE.{stream}", b"", inbox)
+    async with asyncio.timeout(60.0):
+        await answered.wait()
+    subscription.unsubscribe()

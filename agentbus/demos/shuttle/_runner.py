@@ -18,6 +18,7 @@ from google.protobuf.empty_pb2 import Empty
 from agentbus import Agent, Context, Node, on
 from agentbus.demos._child_processes import MemberFailed
 from agentbus.demos._runner import Stalled
+from agentbus.messaging._realm_event_history import history_spec
 
 from .._child_processes import ChildProcesses
 from ._agent_process import LIMITS
@@ -137,13 +138,23 @@ async def run(plan: ShuttlePlan, url: str | None, folder: Path, screen: ShuttleS
                 ) as crew,
             ):
                 return await _run(plan, node, crew, viewer, screen)
-    url = url or os.environ.get("AGENTBUS_URL") or f"embedded://{folder / 'server'}"
-    async with Node(url, realm=realm, name="watch", agents=[viewer], durable=LIMITS) as node:
-        async with AgentProcesses(plan, folder, lambda _: ("--url", url, "--realm", realm)) as crew:
-            verdict = await _run(plan, node, crew, viewer, screen)
-        for stream in (node.streams.log, node.streams.dead, node.streams.seen):
+    own_broker = url or os.environ.get("AGENTBUS_URL")
+    url = own_broker or f"embedded://{folder / 'server'}"
+    async with (
+        Node(url, realm=realm, name="watch", agents=[viewer], durable=LIMITS) as node,
+        AgentProcesses(plan, folder, lambda _: ("--url", url, "--realm", realm)) as crew,
+    ):
+        verdict = await _run(plan, node, crew, viewer, screen)
+    if own_broker:
+        await _delete_streams(own_broker, realm)
+    return verdict
+
+
+async def _delete_streams(url: str, realm: str) -> None:
+    """Leave nothing on the user's broker. A node without agents does this, because it writes no history."""
+    async with Node(url, realm=realm, name="cleanup") as node:
+        for stream in (node.streams.log, node.streams.dead, node.streams.seen, history_spec(realm).name):
             await node.publish(Empty(), plain=True, subject=f"$JS.API.STREAM.DELETE.{stream}")
-        return verdict
 
 
 async def _run(
