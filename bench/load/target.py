@@ -146,8 +146,12 @@ class Targets:
 async def _delete_stream(transport: Transport, stream: str) -> None:
     """Wait for any reply, because the stream may not exist, and the server may have no JetStream."""
     answered = asyncio.Event()
+
+    def receive(*_: object) -> None:
+        answered.set()
+
     inbox = f"_INBOX.load.{secrets.token_hex(8)}"
-    subscription = transport.subscribe(inbox, lambda *_: answered.set())
+    subscription = transport.subscribe(inbox, receive)
     transport.send(f"$JS.API.STREAM.DELETE.{stream}", b"", inbox)
     async with asyncio.timeout(60.0):
         await answered.wait()
