@@ -1,6 +1,6 @@
 """The gateway beside MCP's SDK alone, and with 500 streaming clients. Run it on Linux: python -m bench.gateways
 
-CPU time is that of the servers: the gateway and the agent, which are two processes, or the SDK's own server.
+The CPU time covers the servers: the two processes of the gateway and the agent, or the SDK's own server.
 """
 
 from __future__ import annotations

@@ -23,8 +23,8 @@ from ._state_file import REALM, RealmState
 
 _README = """The keys of this realm's operator, of its accounts and of its certificate authority.
 
-Who has them can do everything in the realm. They are needed for the operator's acts only: agentbus identity revoke,
-agentbus realm rotate, agentbus realm push. Move this folder to a medium that is offline, and back for these acts.
+Anyone with these keys has full control of the realm. Only agentbus identity revoke, agentbus realm rotate and
+agentbus realm push need them. Move this folder to an offline medium, and move it back only for these commands.
 Neither servers nor enrollers nor nodes need it.
 """
 
