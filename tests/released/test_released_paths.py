@@ -7,7 +7,6 @@ import importlib.util
 import inspect
 import pickle
 import re
-import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -118,13 +117,8 @@ def test_type_checkers_find_each_path_that_pages_and_examples_show() -> None:
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_a_released_program_runs(
-    program: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(sys, "argv", [program, "--help"])
-    for name in (f"{program}.__main__", program):  # other tests may have imported it
-        monkeypatch.delitem(sys.modules, name, raising=False)
-    with pytest.raises(SystemExit) as ended:
-        runpy.run_module(program, run_name="__main__", alter_sys=True)
-    assert ended.value.code in (0, None)
-    assert "usage:" in capsys.readouterr().out
+def test_a_released_program_runs(program: str) -> None:
+    command = [sys.executable, "-W", "error::RuntimeWarning", "-m", program, "--help"]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert "usage:" in ended.stdout
