@@ -102,7 +102,7 @@ class CommandConnection:
                 yield answer
                 answer = await inbox.next(idle_s)
         if inbox.full:
-            raise DeadlineExceeded("the answer was cut off: it came faster than its parts could be printed")
+            raise DeadlineExceeded("the answer was cut off: its chunks arrived faster than they could be printed")
         raise unfinished(idle_s)
 
     async def collect(

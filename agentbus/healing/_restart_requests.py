@@ -103,7 +103,7 @@ class RestartRequestHandler:
                 await self._do(asked, ctx)
             elif asked.until_s <= ctx.now():
                 del self._pending[key]
-                unknown = f"this node has not found it out, nor have {self._host.config.voices()} others told it"
+                unknown = f"this node found no fault, and fewer than {self._host.config.voices()} others reported one"
                 refused = f"refused: {unknown if by_peer else 'the requester is unknown'}"
                 await self._answer(asked.action, asked.trouble, refused, ctx)
 

@@ -94,7 +94,7 @@ class LearnerDiscovery:
             if now - begun_s >= deadline_s:
                 there = ", ".join(awake) or "nobody"
                 raise TooFewReplies(
-                    f"federation {self._federation!r}: {len(awake)} of {enough or 1} learners came in"
+                    f"federation {self._federation!r}: {len(awake)} of {enough or 1} learners joined in"
                     f" {deadline_s:.3g} s: {there}: "
                     f"start them, with federation = {self._federation!r} in their class"
                 )

@@ -35,7 +35,7 @@ REFUSALS = frozenset({"Busy", "DeadlineExceeded"})
 """The errors that indicate overloaded agents."""
 LINK = frozenset({"NotConnected", "StorageFailed", "StorageFull"})
 """The errors that indicate an unavailable or full broker."""
-MORE = "The agents were the limit: start more of them, or make them quicker."
+MORE = "The agents were the limit: start more of them, or make them faster."
 
 Who = Literal["nothing", "generator", "agents", "server"]
 
@@ -89,9 +89,9 @@ def signs_of(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> str:
     """Describe the load on the generators. With several generators, the worst figures are used."""
     return (
         f"sent {sent} of {due} due, 1% of them {max(one.send_lag_s for one in generators) * 1e3:.1f} ms late or more; "
-        f"the generator used {max(one.processor for one in generators):.0%} of a processor, its event loop was "
+        f"the generator used {max(one.processor for one in generators):.0%} of a CPU core, its event loop was "
         f"{max(one.loop_lag_s for one in generators) * 1e3:.1f} ms late (p99), and it waited "
-        f"{max(one.waited_s for one in generators):.1f} s for messages under way"
+        f"{max(one.waited_s for one in generators):.1f} s for messages in flight"
     )
 
 
@@ -177,11 +177,11 @@ def judge(signs: LoadSymptoms) -> Limit:
     slow = signs.limit_s is not None and signs.latency_s > signs.limit_s
     gone = signs.failures.get("NoResponders", 0)
     if away > gone + refused:
-        return Limit("server", f"The broker was the limit: {away} messages found it away or without room. ({told})")
+        return Limit("server", f"The broker was the limit: {away} messages failed as it was down or full. ({told})")
     if gone:
-        return Limit("agents", f"The agents were the limit: {gone} messages found none of them there. ({told})")
+        return Limit("agents", f"The agents were the limit: {gone} messages reached no agent. ({told})")
     if signs.events is not None and signs.events.gone:
-        return Limit("agents", f"The agents were the limit: some were gone at the end. ({told})")
+        return Limit("agents", f"The agents were the limit: some had stopped before the end. ({told})")
     if signs.events is not None and signs.fell_behind:
         told = f"{signs.events.waiting:,} events waited at the end; {told}"
         return Limit("agents", f"{MORE} ({told})")
@@ -193,7 +193,7 @@ def judge(signs: LoadSymptoms) -> Limit:
             else "reduce the other load on its machine"
         )
         sent_all = signs.scheduled and signs.sent >= KEPT * signs.due
-        what = "sent late, which is much of the latency" if sent_all else "was the limit"
+        what = "sent late, which caused much of the latency" if sent_all else "was the limit"
         return Limit("generator", f"The generator {what}: {remedy}. ({told})")
     lost = signs.failures.get("DeadlineExceeded", 0)
     few = refused == lost <= FEW * signs.sent
@@ -202,13 +202,13 @@ def judge(signs: LoadSymptoms) -> Limit:
             text = f"The schedule was kept, but {lost:,} of the requests got no answer in time"
             return Limit("nothing", f"{text}: a node may have ended, or some messages take long. ({told})")
         if signs.open > OPEN * signs.sent:
-            text = f"Too early to say: {signs.open:,} messages had no answer yet"
-            return Limit("nothing", f"{text}. If they became more each second, the agents were the limit. ({told})")
+            text = f"The test was too short to find the limit: {signs.open:,} messages had no answer yet"
+            return Limit("nothing", f"{text}. If their number grew each second, the agents were the limit. ({told})")
         if behind(signs.due, signs.sent, [one]):
-            text = "All was sent, but some of it late, which counts in the latencies since it was due"
+            text = "All messages were sent, but some were sent late, and the latencies include that delay"
             return Limit("nothing", f"{text}: reduce the other load on the generator's machine. ({told})")
         whose = "agents" if signs.events is None else "broker"
-        return Limit("nothing", f"The schedule was kept: the latencies are those of the {whose}. ({told})")
+        return Limit("nothing", f"The schedule was kept: the latencies are caused by the {whose}. ({told})")
     if signs.broker_s >= CAUSE * signs.latency_s and not refused and not signs.dropped:
         return Limit("server", f"The broker was the limit: its round trip is most of the latency. ({told})")
     if signs.grown:

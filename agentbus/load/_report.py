@@ -62,9 +62,9 @@ def _nodes(found: LoadResult) -> Table:
 
 def _lines(found: LoadResult) -> Iterator[str]:
     one, target = found.generator, found.target
-    ended = "; ended before its time" if found.interrupted else ""
+    ended = "; stopped early" if found.interrupted else ""
     yield f"{target.what}, {found.asked}, {one.took_s:.1f} s{ended}; latencies end when {target.measured}"
-    under_way = f", {one.open:,} without an end" if one.open else ""
+    under_way = f", {one.open:,} unfinished" if one.open else ""
     yield (
         f"sent {one.sent:,} of {one.due:,}, succeeded {found.succeeded:,} ({found.rate:,.1f}/s), "
         f"failed {found.failed:,} ({found.errors:.2%}){under_way}"
@@ -93,7 +93,7 @@ def told(finding: MaxRateResult) -> list[str]:
         lines.append(f"{limit.text} holds up to {held.rate:,.1f}/s{each}: there, {limit.told(held)}{before}")
     elif finding.alone_s:
         takes = "fails" if finding.alone_s == inf else f"takes {finding.alone_s * 1e3:,.1f} ms or more"
-        lines.append(f"{limit.text} holds at no rate: a message {takes} even if it is the only one under way")
+        lines.append(f"{limit.text} holds at no rate: a message {takes} even if it is the only one in flight")
     elif broke is not None and not (finding.interrupted or finding.obstacle):
         lines.append(f"{limit.text} holds at no rate")
     elif not (finding.interrupted or finding.obstacle):
@@ -102,12 +102,12 @@ def told(finding: MaxRateResult) -> list[str]:
         short = f", and only {broke.generator.sent:,} of {broke.generator.due:,} were sent" if broke.short else ""
         lines.append(f"at {broke.asked}, {measured(limit, broke)}{short}")
         slow = 0 < finding.alone_s < inf and broke.limit.who == "agents"
-        lines.append("Make the agents quicker: more of them do not help." if slow else broke.limit.text)
+        lines.append("Make the agents faster. Starting more of them does not help." if slow else broke.limit.text)
     if finding.spoiled:
-        lines.append(f"repeated, because other work had held the generator up: {finding.spoiled} of the tests")
-    more = "the agents may take more" if held is not None else "no rate had been found to hold yet"
+        lines.append(f"tests repeated because other programs delayed the generator: {finding.spoiled}")
+    more = "the agents may handle a higher rate" if held is not None else "no rate had met the limit yet"
     if finding.interrupted:
-        lines.append(f"The search was ended before its time: {more}.")
+        lines.append(f"The search was stopped early: {more}.")
     elif finding.obstacle:
         lines.append(f"The search has ended because {finding.obstacle}: {more}.")
     return lines
@@ -127,7 +127,7 @@ def page(found: LoadResult, lines: list[str]) -> str:
         f"<table><tr><th>node<th>succeeded<th>failed{rows}</table>" if rows else "",
         chart.section(
             "Latency over time",
-            "By when messages were due, with their number a second. Red: p99. Grey: median.",
+            "Messages are grouped by the time at which they were due. Red: p99. Grey: median.",
             chart.over_time(moments),
         ),
         chart.section(
@@ -137,7 +137,7 @@ def page(found: LoadResult, lines: list[str]) -> str:
         ),
         chart.section(
             "Messages a second",
-            "By when messages were due, not when their answers came. Blue: succeeded. Red: failed.",
+            "Messages are grouped by the time at which they were due. Blue: succeeded. Red: failed.",
             chart.bars(good, bad, seconds=seconds),
         ),
     )

@@ -93,7 +93,7 @@ class Target(ABC, Generic[M]):
     """
 
     what = "requests"
-    measured = "the answer has come"
+    measured = "the reply has arrived"
     inline = False
     answered = True
 
@@ -163,8 +163,8 @@ class StreamingRequests(Target[Message]):
     chunk.
     """
 
-    what = "requests with answers in parts"
-    measured = "the first part has come"
+    what = "requests with streaming replies"
+    measured = "the first chunk has arrived"
 
     def __init__(
         self, node: Node, messages: Messages[Message], reply: type[Message], agent: str, timeout_s: float

@@ -222,7 +222,7 @@ class MemberStates:
         word, farewell = member.word, member.farewell
         # The member was reported to have left, and its silence confirms that. It needs no time to refute.
         if self._is_believed(member, self.name) and farewell is not None and farewell.epoch == word.epoch:
-            self._die(member, farewell, now, "it is said to have left, and does not answer")
+            self._die(member, farewell, now, "another node reported that it left, and it does not answer")
             return
         if word.state is State.ALIVE:
             said = Word(

@@ -148,7 +148,7 @@ class ReplyInbox:
         if call.plain:
             error = foreign_error(headers)
             if error is None and headers is not None and header(headers, PART):
-                error = SchemaMismatch(f"{call.what} is answered in parts. Use `stream`, without plain=True.")
+                error = SchemaMismatch(f"{call.what} has a streaming reply. Use `stream`, without plain=True.")
             if error is None:
                 call.answer("", "", body)
             else:

@@ -367,7 +367,7 @@ def writer_for(
         name = f"{host.name}.{spec.name}"
         # Older callers recognize this error by the words "ask it by `stream`".
         error = SchemaMismatch(
-            f"{name} answers in parts: ask it by `stream` in place of `request`, with a current version of agentbus, "
+            f"{name} sends a streaming reply, so ask it by `stream` instead of `request` (in a current agentbus), "
             "or give its @rpc a join= function that combines the chunks"
         )
         error.needs_stream = True

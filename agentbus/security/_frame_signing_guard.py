@@ -255,7 +255,7 @@ class Guard:
         if not own.speaks_as(name):
             names = ", ".join(own.enrolment.names) or "no agents"
             raise Unauthorized(
-                f"node {own.enrolment.node!r} may not speak as {name!r}: it is enrolled for {names}. "
+                f"node {own.enrolment.node!r} may not send messages as {name!r}: it is enrolled for {names}. "
                 "Enroll it for this name too."
             )
         now_us = self._now_us()
@@ -417,7 +417,7 @@ class Guard:
             if not known.holds_at(when_us):
                 raise Unauthorized(f"node {node!r}: its enrolment has expired. The node must renew it.")
             if not known.speaks_as(header.source):
-                raise Unauthorized(f"node {node!r} may not speak as {header.source!r}")
+                raise Unauthorized(f"node {node!r} may not send messages as {header.source!r}")
         except Unauthorized:
             self.counters.strangers += 1
             raise

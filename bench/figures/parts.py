@@ -258,7 +258,7 @@ FIGURES = (
         title="1,000 answers at once",
         method=(
             f"One agent gives {ANSWERS:,} answers at once, each with one part every 50 ms for {SECONDS:g} s, to one "
-            "reader in another process. The rate and the latencies are those of the middle two thirds. The time in a "
+            "reader in another process. The rate and the latencies are caused by the middle two thirds. The time in a "
             "part is when it was due by the writer's schedule, so a writer that falls behind does not hide it; 'from "
             "its making' counts from the moment at which it was made. The processor time is that of a whole process."
         ),

@@ -252,7 +252,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
             1,
             "subscribes to no durable events of type 'Reading'. There are subscribers",
         ),
-        (("speller", "Reading", "--pattern", "request"), 2, "answers 'Reading' in parts: write --pattern parts"),
+        (("speller", "Reading", "--pattern", "request"), 2, "streams replies to 'Reading'. Use --pattern parts"),
         (
             ("ear", "Reading", "--topic", "garden"),
             2,
@@ -273,7 +273,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
         (
             ("echo", "Reading", "--find", "p99=5s", "--rate", "10..20"),
             2,
-            "--find begins at one rate, not a ramp. Write --rate 10",
+            "--find starts at one rate, not a ramp. Write --rate 10",
         ),
         (("echo", "Reading", '{"rom": "a"}'), 2, 'has no field named "rom"'),
         (("echo", "Reading", "--rate", "fast"), 2, "Write messages per second"),
@@ -331,7 +331,7 @@ async def test_ctrl_c_sends_no_more_and_prints_the_results(server: NatsServer, r
     sent = len(rooms(node, "echo"))
     assert ended.status == 130
     assert "since it was due" in ended.out
-    assert "ended before its time" in ended.out
+    assert "stopped early" in ended.out
     await node.transport.flush()
     assert len(rooms(node, "echo")) == sent
 
@@ -355,7 +355,7 @@ async def test_ctrl_c_in_the_first_test_of_a_search_leaves_no_rate(server: NatsS
         ended = await end(process, signal.SIGINT)
     assert ended.status == 130
     assert "since it was due" in ended.out
-    assert "ended before its time: no rate had been found to hold yet." in ended.out
+    assert "stopped early: no rate had met the limit yet." in ended.out
 
 
 async def test_an_agent_that_dies_is_counted_by_the_error(server: NatsServer, realm: str) -> None:
@@ -423,7 +423,9 @@ async def test_a_test_outlasts_a_restart_of_the_broker(tmp_path: Path, realm: st
     assert told["limit"]["who"] in ("server", "agents")  # these get at once what has waited for the broker
 
 
-@pytest.mark.parametrize(("agent", "measured"), [("echo", "the answer has come"), ("ear", "the broker has the event")])
+@pytest.mark.parametrize(
+    ("agent", "measured"), [("echo", "the reply has arrived"), ("ear", "the broker has the event")]
+)
 async def test_a_broker_that_is_gone_for_good_takes_no_results_along(
     tmp_path: Path, realm: str, agent: str, measured: str
 ) -> None:

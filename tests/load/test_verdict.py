@@ -93,15 +93,15 @@ def test_the_limit_of_agents_elsewhere(given: LoadSymptoms, who: str) -> None:
 @pytest.mark.parametrize(
     ("given", "told"),
     [
-        (signs(), "The schedule was kept: the latencies are those of the agents"),
-        (signs(events=EventBacklog()), "The schedule was kept: the latencies are those of the broker"),
+        (signs(), "The schedule was kept: the latencies are caused by the agents"),
+        (signs(events=EventBacklog()), "The schedule was kept: the latencies are caused by the broker"),
         (signs(DeadlineExceeded=1), "The schedule was kept, but 1 of the requests got no answer in time"),
         (signs(unanswered=20), "The schedule was kept"),
-        (signs(unanswered=480), "Too early to say: 480 messages had no answer yet"),
-        (signs(send_lag_s=0.02, late_s=0.001), "All was sent, but some of it late"),
+        (signs(unanswered=480), "The test was too short to find the limit: 480 messages had no answer yet"),
+        (signs(send_lag_s=0.02, late_s=0.001), "All messages were sent, but some were sent late"),
         (
             signs(send_lag_s=0.02, latency_s=0.03),
-            "The generator sent late, which is much of the latency: reduce the other load",
+            "The generator sent late, which caused much of the latency: reduce the other load",
         ),
         (signs(sent=700, send_lag_s=2.0), "The generator was the limit: reduce the other load"),
         (

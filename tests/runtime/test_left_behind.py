@@ -234,7 +234,7 @@ async def test_a_plain_request_never_takes_a_part_for_the_whole(url: str) -> Non
     async with Node(url, agents=[Breaking()]) as node:
         ask = StringValue(value="fine")
         assert (await node.request(ask, StringValue, to="breaking", plain=True)).value == "fine"
-        with pytest.raises(SchemaMismatch, match="answers in parts"):
+        with pytest.raises(SchemaMismatch, match="streaming reply"):
             await node.request(Int64Value(), StringValue, to="breaking", plain=True)
         assert node.bus.foreign.listeners == {}
 

@@ -54,4 +54,4 @@ async def test_a_client_can_ask_for_the_whole_answer(url: str, answer: str) -> N
         assert (json.loads(whole.body), whole.headers.get("Agentbus-Part")) == ("b-o-a-t", None)
         refused = await page.ask(COUNT, b'"3"', {**JSON, "Agentbus-Answer": answer})
         assert refused.headers["Nats-Service-Error-Code"] == "400"
-        assert "answers in parts" in refused.headers["Nats-Service-Error"]
+        assert "streaming reply" in refused.headers["Nats-Service-Error"]

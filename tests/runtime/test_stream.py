@@ -202,7 +202,9 @@ async def test_a_request_that_is_left_in_a_queue_is_never_begun(url: str) -> Non
 
 async def test_a_request_to_a_generator_names_stream(url: str) -> None:
     async with Node(url, agents=[Writer()]) as node:
-        with pytest.raises(SchemaMismatch, match=r"writer\.write answers in parts: ask it by `stream`.*join="):
+        with pytest.raises(
+            SchemaMismatch, match=r"writer\.write sends a streaming reply, so ask it by `stream`.*join="
+        ):
             await node.request(Writer.write, Int64Value(value=3), to="writer")
 
 

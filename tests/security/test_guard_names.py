@@ -21,7 +21,7 @@ from .realm import ISSUERS, enrolled, guard, pair_of
 async def test_a_node_hosts_and_speaks_as_whom_it_is_enrolled_for() -> None:
     async with node("memory://names", "b", "hall") as b:
         await b.add(Hall(), name="hall")
-        with pytest.raises(Unauthorized, match="may not speak as 'attic'"):
+        with pytest.raises(Unauthorized, match="may not send messages as 'attic'"):
             await b.add(Hall(), name="attic")
     with pytest.raises(ConfigurationError, match="write Node"):
         async with Node("memory://names", realm="city", name="other", guard=guard("b")):

@@ -113,7 +113,7 @@ class Table:
                     )
                 yield line
         except UnicodeDecodeError as error:
-            raise BadInput(f"{self.name}: not a text in {error.encoding.upper()}: save it as UTF-8") from None
+            raise BadInput(f"{self.name}: not valid text in {error.encoding.upper()}: save it as UTF-8") from None
         except OSError as error:
             raise BadInput(f"{self.name}: {error.strerror}") from None
 

@@ -209,7 +209,8 @@ class PeerDiscovery:
                 ctx.log.warning("waits for other learners", federation=self._federation, there=len(self.names) + 1)
             if now - since_s >= WAIT_S:
                 raise TooFewReplies(
-                    f"federation {self._federation!r}: {len(self.seen) + 1} of {enough} learners came in {WAIT_S:g} s: "
+                    f"federation {self._federation!r}: {len(self.seen) + 1} of {enough} learners joined "
+                    f"in {WAIT_S:g} s: "
                     "start them, beside Membership, or use a lower enough="
                 )
             await asyncio.sleep(LOOK_S)

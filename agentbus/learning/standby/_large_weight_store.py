@@ -72,7 +72,7 @@ class LargeWeightStore:
         if not record.content:
             return
         if self._saying is None:
-            self._saying = asyncio.create_task(self._say(), name=f"{self._key}: say that weights are needed")
+            self._saying = asyncio.create_task(self._say(), name=f"{self._key}: request the weights")
         if record.content != self.copy.content and (self._fetching is None or self._fetching.done()):
             self._fetching = asyncio.create_task(self._fetch(record), name=f"{self._key}: fetch weights")
 

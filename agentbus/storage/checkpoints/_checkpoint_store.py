@@ -188,7 +188,7 @@ class Checkpoints:
             found = _slot(entry.revision, entry.value)
             slot.revision, slot.number, slot.chunks = found.revision, found.number, found.chunks
         elif (entry.revision if entry is not None else slot.revision) != slot.revision:
-            raise Conflict(f"checkpoint {name!r}: another saver came first. Load it before saving again")
+            raise Conflict(f"checkpoint {name!r}: another process saved it first. Load it before saving again")
         slot.unsure = None
 
     async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:

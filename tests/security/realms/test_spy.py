@@ -288,7 +288,7 @@ async def test_a_request_that_is_not_allowed_ends_at_once_as_what_it_is(world: W
 
 
 async def test_a_node_that_hosts_what_it_may_not_says_so_at_its_start(world: World) -> None:
-    with pytest.raises(Unauthorized, match=r"may not (listen to 'plant\.to\.teller|speak as 'teller')"):
+    with pytest.raises(Unauthorized, match=r"may not (listen to 'plant\.to\.teller|send messages as 'teller')"):
         async with world.node("vault", {"teller": Teller()}, names=("another",)):
             pass
 

@@ -90,7 +90,7 @@ class LoadCommand:
         arguments = self._arguments
         rate = _read(read_rate, arguments.rate)
         if rate is not None and rate[0] != rate[1] and self._limit is not None:
-            raise UsageError(f"--find begins at one rate, not a ramp. Write --rate {rate[0]:g}, or leave --rate out")
+            raise UsageError(f"--find starts at one rate, not a ramp. Write --rate {rate[0]:g}, or leave --rate out")
         return LoadPlan(
             rate=SendRate(*rate, arguments.duration) if rate else None,
             duration_s=arguments.duration,
@@ -146,7 +146,7 @@ class LoadCommand:
 
     def _step(self, found: LoadResult, held: bool) -> None:
         assert self._limit is not None
-        came = "holds" if held else "is broken" + (", but the generator was held up" if found.spoiled else "")
+        came = "holds" if held else "is broken" + (", but the generator was delayed" if found.spoiled else "")
         output.note(f"{found.asked}: {report.measured(self._limit, found)}: {self._limit.text} {came}")
 
     # -- results ---------------------------------------------------------------------------------------------------

@@ -121,7 +121,7 @@ class TargetResolver:
             if self._arguments.pattern is None:
                 return parts
             if agent:
-                raise UsageError(f"agent {agent!r} answers {self._kind!r} in parts: write --pattern parts") from None
+                raise UsageError(f"agent {agent!r} streams replies to {self._kind!r}. Use --pattern parts") from None
             return whole  # Another agent may give a plain reply.
         except Unauthorized as error:
             if not error.unframed_reply:
