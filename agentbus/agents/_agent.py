@@ -28,6 +28,8 @@ class Agent:
         work_limit: how many functions of `Context.work` may run at once. Further calls wait.
         description: the text shown beside the version. The default is the first line of the class's docstring.
         named_after_node: whether the default name of the agent is the node's name instead of the class's name.
+        __agentbus_singleton__: the reason why the agent must exist only once. If it is not empty, ``agentbus run
+            --workers`` refuses the agent and shows the reason.
     """
 
     behaviors: ClassVar[Behaviors] = Behaviors()
@@ -36,6 +38,7 @@ class Agent:
     version: ClassVar[str] = "0.1.0"
     description: ClassVar[str] = ""
     named_after_node: ClassVar[bool] = False
+    __agentbus_singleton__: ClassVar[str] = ""
 
     if not TYPE_CHECKING:
 

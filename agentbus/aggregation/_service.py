@@ -30,6 +30,7 @@ class Aggregator(Agent):
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """
 
+    __agentbus_singleton__ = "a node contributes its values once"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

@@ -40,6 +40,7 @@ class Blackboard(Agent):
         config: The settings, the same for all boards of a team. By default `lan()`.
     """
 
+    __agentbus_singleton__ = "a node has one replica of a board"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

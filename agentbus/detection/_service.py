@@ -97,6 +97,7 @@ class Detection(Agent):
             default is this agent.
     """
 
+    __agentbus_singleton__ = "a node has one vote in a verdict"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

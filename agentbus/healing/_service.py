@@ -139,6 +139,7 @@ class Healer(Agent):
             node may vote.
     """
 
+    __agentbus_singleton__ = "each copy would repeat every action"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(

@@ -29,6 +29,7 @@ class Learner(Agent):
         takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
     """
 
+    __agentbus_singleton__ = "the steps of a round share state in memory"
     named_after_node: ClassVar[bool] = True
     federation: str = "default"
     requires: Privacy | None = None

@@ -67,6 +67,7 @@ class Ledger(Agent):
         ConfigurationError: The quorum exceeds the number of witnesses, or a witness's key is not a cosignature key.
     """
 
+    __agentbus_singleton__ = "an audit log has one writer"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(

@@ -48,6 +48,7 @@ class Witness(Agent):
         clock: Seconds since 1970.
     """
 
+    __agentbus_singleton__ = "each copy could cosign a different history"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(

@@ -49,6 +49,7 @@ class ShardWorker(Agent):
         accuse: Receives accusations about wrong segments, for example `Detection.accuse`. By default they are logged.
     """
 
+    __agentbus_singleton__ = "shards are assigned by the agent's name"
     # A worker that resumed after a failure would keep shards that it cannot process, so it is restarted instead.
     supervision: ClassVar[Supervision] = Supervision()
     job: ShardJob

@@ -47,6 +47,7 @@ class Gossip(Agent):
         ConfigurationError: an argument is invalid, or the learner `requires` privacy.
     """
 
+    __agentbus_singleton__ = "a node trains one model"
     named_after_node: ClassVar[bool] = True
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

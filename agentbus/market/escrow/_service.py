@@ -71,6 +71,7 @@ class EscrowLedger(Agent):
         clock: Returns the Unix time, for the expiry of holds.
     """
 
+    __agentbus_singleton__ = "each host of a ledger needs its own name"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

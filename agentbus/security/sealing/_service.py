@@ -51,6 +51,7 @@ class GroupKeeper(Agent):
         ConfigurationError: A name or a key is not valid, or there are too many members.
     """
 
+    __agentbus_singleton__ = "each copy would create a different group key"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = RESUME
 
@@ -141,6 +142,7 @@ class GroupMember(Agent):
         config: The settings; they should be the same for the whole group.
     """
 
+    __agentbus_singleton__ = "only one copy would receive the group key"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = RESUME
 

@@ -48,6 +48,7 @@ class CheckpointedAgent(Agent):
         checkpoint_bucket_bytes: The size of the bucket. It needs room for two copies of each agent's largest state.
     """
 
+    __agentbus_singleton__ = "each copy would overwrite the checkpoints of the others"
     checkpoint_bucket: ClassVar[str] = "checkpoints"
     checkpoint_every_s: ClassVar[float] = 5.0
     checkpoint_version: ClassVar[int] = 1
