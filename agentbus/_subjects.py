@@ -19,6 +19,7 @@ ALL = ">"
 """The pattern that matches all topics, and also messages without a topic."""
 
 _NAME = re.compile(r"[A-Za-z0-9_-]+", re.ASCII)
+_WORKER = re.compile(r"(.+)--worker([1-9][0-9]{0,3})", re.ASCII)
 _TOKEN = re.compile(r"[^\s.*>\x00-\x1f\x7f\ud800-\udfff]+")
 
 _SENT = re.compile(r"[^ \t\r\n\x00.\ud800-\udfff]+")
@@ -42,6 +43,22 @@ def check_name(name: str, what: str = "name") -> str:
     if not _NAME.fullmatch(name):
         raise SubjectError(f"{what} {name!r} is not allowed: use letters, digits, '-' and '_' only")
     return name
+
+
+def worker_name(node: str, number: int) -> str:
+    """Return the node name of one worker process of `node`. Workers count from 1, and 0 stands for `node` itself."""
+    return f"{node}--worker{number}" if number > 0 else node
+
+
+def worker_number(name: str) -> int:
+    """Return the number in a worker's node name, or 0 for the name of any other node."""
+    found = _WORKER.fullmatch(name)
+    return int(found[2]) if found else 0
+
+
+def node_of(name: str) -> str:
+    """Return a node name without the number of a worker. All workers of a node share this name."""
+    return name.rpartition("--worker")[0] if "--worker" in name and worker_number(name) else name
 
 
 def check_length(subject: str, what: str = "subject") -> str:
