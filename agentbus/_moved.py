@@ -115,7 +115,7 @@ detection: codec config living=_live_agent_cache observer=_load_observer reprodu
 detection.detectors>detection: catalog=detectors
 detection.detectors: codec=_snapshot_format entropy=_relative_entropy ewma model=_interface ranges=_out_of_range
     river_models=_river_adapter single=_univariate_base together=_ensembles trees=_half_space_trees
-detection.tables: cells=_number_cells reading=_table_reader times=_time_cells
+detection.tables>tables: cells=_number_cells reading=_table_reader times=_time_cells
 detection.verdicts: config docket=_case_registry machine model
 detection.watch>detection: loads=_load_observer
 detection.watch: config history=_metric_history machine model rates=_counter_rates resting=_machine

@@ -6,7 +6,7 @@ import json
 import sys
 from typing import BinaryIO
 
-from agentbus.detection.tables._binary_file_detection import binary_format
+from agentbus.tables._binary_file_detection import binary_format
 
 from ._error_output import UsageError
 

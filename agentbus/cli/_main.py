@@ -45,6 +45,7 @@ COMMANDS = {
     "load": "run a load test against agents",
     "tap": "print messages live as they pass through the broker",
     "content": "store, share and download files of any size",
+    "data": "analyze private data that stays with its owners",
     "detect": "score the rows of a CSV file for anomalies",
     "proto": "compile .proto files to Python, or export the agents' message types",
 }

@@ -15,7 +15,7 @@ from itertools import chain, islice, repeat
 import pytest
 
 from agentbus.cli.commands._detect import BadInput, read
-from agentbus.detection.tables._table_reader import MAX_LINE
+from agentbus.tables._table_reader import MAX_LINE
 from tests.cli.commands import agentbus, finish, line, running, start
 
 CSV = b"timestamp,value\n1700000000,1\n1700000060,2\n"

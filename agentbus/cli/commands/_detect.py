@@ -26,7 +26,8 @@ from math import isfinite
 from typing import TextIO, cast
 
 from agentbus.detection.detectors import DETECTORS, make
-from agentbus.detection.tables import (
+from agentbus.observability._terminal_escaping import json_text
+from agentbus.tables import (
     NOTHING,
     SEPARATORS,
     SHOWN,
@@ -38,8 +39,7 @@ from agentbus.detection.tables import (
     encoding_of,
     marked_encoding,
 )
-from agentbus.detection.tables._binary_file_detection import START_BYTES, check_is_text
-from agentbus.observability._terminal_escaping import json_text
+from agentbus.tables._binary_file_detection import START_BYTES, check_is_text
 
 from .. import _output as output
 from .._error_output import UsageError

@@ -21,7 +21,7 @@ from typing import TextIO
 import numpy as np
 from numpy.typing import NDArray
 
-from agentbus.detection.tables import BadInput, Numbers, Table, encoding_of
+from agentbus.tables import BadInput, Numbers, Table, encoding_of
 
 from ._half_space_trees import Floats
 

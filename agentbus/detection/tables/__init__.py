@@ -1,14 +1,26 @@
-"""Read tables of measurements in the many CSV variants that people and spreadsheets produce.
-
-`Table` finds the header, the separator and the encoding. `Numbers` and `Times` parse the cells. An ambiguous cell is
-resolved from the rest of the file or from an option. Otherwise it is rejected with an explanation.
-"""
+"""The released path of `agentbus.tables`."""
 
 from __future__ import annotations
 
-from ._number_cells import NOTHING, SHOWN, BadInput, Numbers, cleaned
-from ._table_reader import SEPARATORS, Row, Table, encoding_of, marked_encoding
-from ._time_cells import ORDERS, UNITS, Times
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ..._moved import released_name
+from ...tables import (
+    NOTHING,
+    ORDERS,
+    SEPARATORS,
+    SHOWN,
+    UNITS,
+    BadInput,
+    Numbers,
+    Row,
+    Table,
+    Times,
+    cleaned,
+    encoding_of,
+    marked_encoding,
+)
 
 __all__ = [
     "NOTHING",
@@ -25,3 +37,6 @@ __all__ = [
     "encoding_of",
     "marked_encoding",
 ]
+
+if not TYPE_CHECKING:
+    __getattr__ = partial(released_name, __name__)

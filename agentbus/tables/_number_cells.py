@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from unicodedata import normalize
 
-from ...errors import AgentBusError
+from ..errors import AgentBusError
 
 NOTHING = frozenset(("", "-", "--", "n/a", "#n/a", "na", "nan", "null", "none", "nil"))
 """The lower-case strings that mark a missing reading."""

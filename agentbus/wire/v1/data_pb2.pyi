@@ -1,0 +1,96 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class DescribeData(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class DataColumn(_message.Message):
+    __slots__ = ("name", "low", "high", "step", "categories")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LOW_FIELD_NUMBER: _ClassVar[int]
+    HIGH_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    CATEGORIES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    low: str
+    high: str
+    step: str
+    categories: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class DataOffer(_message.Message):
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    BUDGET_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FIELD_NUMBER: _ClassVar[int]
+    EDITION_FIELD_NUMBER: _ClassVar[int]
+    PROGRAMS_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
+    budget: int
+    left: int
+    edition: int
+    programs: bool
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ...) -> None: ...
+
+class AskStatistic(_message.Message):
+    __slots__ = ("kind", "column", "step", "where", "millionths", "columns")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    COLUMN_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    WHERE_FIELD_NUMBER: _ClassVar[int]
+    MILLIONTHS_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    column: str
+    step: str
+    where: _containers.RepeatedScalarFieldContainer[str]
+    millionths: int
+    columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
+    def __init__(self, kind: _Optional[str] = ..., column: _Optional[str] = ..., step: _Optional[str] = ..., where: _Optional[_Iterable[str]] = ..., millionths: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ...) -> None: ...
+
+class NoisyNumbers(_message.Message):
+    __slots__ = ("numbers",)
+    NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    numbers: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class AskOverlap(_message.Message):
+    __slots__ = ("points",)
+    POINTS_FIELD_NUMBER: _ClassVar[int]
+    points: bytes
+    def __init__(self, points: _Optional[bytes] = ...) -> None: ...
+
+class OverlapPoints(_message.Message):
+    __slots__ = ("asked", "owned")
+    ASKED_FIELD_NUMBER: _ClassVar[int]
+    OWNED_FIELD_NUMBER: _ClassVar[int]
+    asked: bytes
+    owned: bytes
+    def __init__(self, asked: _Optional[bytes] = ..., owned: _Optional[bytes] = ...) -> None: ...
+
+class RunAtData(_message.Message):
+    __slots__ = ("program",)
+    PROGRAM_FIELD_NUMBER: _ClassVar[int]
+    program: str
+    def __init__(self, program: _Optional[str] = ...) -> None: ...
+
+class ReleaseOutput(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
+class ProgramOutput(_message.Message):
+    __slots__ = ("output", "failure")
+    OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    output: bytes
+    failure: str
+    def __init__(self, output: _Optional[bytes] = ..., failure: _Optional[str] = ...) -> None: ...
