@@ -1,7 +1,7 @@
 """Collects messages of one type from one sender to one subject until their frame is complete. Does no I/O.
 
 A frame is complete when it reaches its size limit or when the loop iteration ends. There is no timer, so batching adds
-no latency beyond the iteration.
+no latency beyond the iteration. `_steady_traffic` describes the one exception.
 
 Messages share a frame because a separate envelope would cost each of them a parse, an allocation and a NATS message.
 For the same reason, a request's deadline is in a column of the frame and not in a NATS header.
@@ -53,6 +53,7 @@ class MessageBatch:
         room: The maximum of `size` after adding a message that has no cause and no column entries.
         open: Equal to `room` if the batch has messages, but no causes or traces; otherwise 0.
         thread: The thread that started the current frame.
+        events: Whether the messages are published events.
         encode: Serializes an event. It is cached, because a method lookup on a message searches the fields first.
     """
 
@@ -63,6 +64,7 @@ class MessageBatch:
         "causes",
         "deadlines",
         "encode",
+        "events",
         "hops",
         "limit",
         "node",
@@ -102,6 +104,7 @@ class MessageBatch:
         self.limit = max(1, min(FRAME_BYTES, max_payload - self.overhead))
         self.room = self.limit - (ENTRY_BYTES - MESSAGE_BYTES)
         self.thread = 0
+        self.events = False
         self.encode: Callable[[Message], bytes] = Message.SerializeToString
         self.clear()
 

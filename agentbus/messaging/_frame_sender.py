@@ -1,7 +1,8 @@
 """The outgoing half of the bus: numbers, encodes, signs and sends the frames of all ports of a node.
 
 The first message of a loop iteration is sent at once, which keeps the latency low. Further messages wait in their
-batches until the iteration ends, which keeps the throughput high.
+batches until the iteration ends, which keeps the throughput high. If the node publishes in every iteration, its events
+wait a little longer (see `_steady_traffic`). Any other message sends those events first, so it does not overtake them.
 
 Messages from one port to one subject arrive in the order in which they were sent. A frame gets its sequence numbers
 when it is complete. A number identifies a message together with the sender and the epoch.
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 from threading import get_ident
 
 from ..errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
-from ..transports._interface import FrameGuard, Transport
+from ..transports._interface import FlushNotifying, FrameGuard, Transport
 from ._batching import MessageBatch, joined
 from ._causality_log import CauseHistory
 from ._deadline_queue import DeadlineQueue
@@ -23,6 +24,7 @@ from ._frames import encode_one
 from ._offline_reply_buffer import BufferedReplies
 from ._pending_calls import CallRegistry, RequestCall
 from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
+from ._steady_traffic import SteadyTraffic
 
 
 @dataclass(slots=True)
@@ -61,7 +63,7 @@ class FrameSender:
         loop, thread: Where the node runs.
         calls: The requests that wait for a reply.
         causes: The messages that were sent recently, and their causes.
-        gathering: The batches that wait for the end of this loop iteration, by sender and subject.
+        gathering: The batches that wait to be sent, by sender and subject.
         reply_end: The suffix of a request's reply subject.
     """
 
@@ -92,6 +94,10 @@ class FrameSender:
         self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
         self._sequence = 1
         self._turn_open = False
+        self._events_sent = 0
+        self._steady = SteadyTraffic(self.loop, self._events_published, self.release_events)
+        if isinstance(transport, FlushNotifying):
+            transport.before_flush(self.release_events)
         self._late = BufferedReplies(
             self.deadlines,
             connected=lambda: self.transport.connected,
@@ -108,28 +114,44 @@ class FrameSender:
 
     def hold(self) -> None:
         """Delay all further messages of this loop iteration until its end, so that they share one write."""
-        if not self._turn_open:
-            self._turn_open = True
-            self.loop.call_soon(self.end_turn)
+        self.begins_turn()
 
     def gathered(self, lane: MessageBatch) -> None:
         """Schedule a batch that has received its first message.
 
         The batch is sent at once if this loop iteration has sent nothing yet, and otherwise when the iteration ends.
+        In steady traffic, a batch of events waits for `release_events`.
         """
-        if self._turn_open:
-            self.yield_to(lane)
+        steady = self._steady
+        if (lane.events and steady.collecting) or not self.begins_turn():
+            self._send_earlier(lane)
             self.gathering[lane.source, lane.subject] = lane
-            return
-        self._turn_open = True
-        self.loop.call_soon(self.end_turn)
-        self.emit(lane)
+        else:
+            self.emit(lane)
+        if lane.events and not steady.watching:
+            steady.watch()
 
     def yield_to(self, lane: MessageBatch) -> None:
-        """Keep the order of messages by first sending any other batch from the same sender to the same subject."""
+        """Keep the order of messages by sending the batches that must precede `lane`, which is about to be sent."""
+        self.release_events()
+        self._send_earlier(lane)
+
+    def _send_earlier(self, lane: MessageBatch) -> None:
         earlier = self.gathering.pop((lane.source, lane.subject), None)
         if earlier is not None and earlier is not lane and earlier.payloads:
             self.emit(earlier)
+
+    def release_events(self) -> None:
+        """Send the events that were collected in steady traffic, unless `end_turn` is about to send them."""
+        if self.gathering and not self._turn_open:
+            self.end_turn()
+
+    def _events_published(self) -> int:
+        count = self._events_sent
+        for lane in self.gathering.values():
+            if lane.events:
+                count += len(lane.payloads)
+        return count
 
     def end_turn(self) -> None:
         """Send all waiting batches."""
@@ -148,13 +170,18 @@ class FrameSender:
         Args:
             nobody: Called if the broker reports that the frame had no subscriber.
         """
-        frame, calls = lane.take(self.epoch, self.take_numbers(len(lane.payloads)), self.clock_us())
+        count = len(lane.payloads)
+        if lane.events:
+            self._events_sent += count
+        frame, calls = lane.take(self.epoch, self.take_numbers(count), self.clock_us())
         self._send(lane.subject, frame, calls, nobody)
 
     def begins_turn(self) -> bool:
         """Return whether this loop iteration has sent nothing yet. The caller then sends its message at once."""
         if self._turn_open:
             return False
+        if self.gathering:  # events that were collected in earlier iterations
+            self.end_turn()
         self._turn_open = True
         self.loop.call_soon(self.end_turn)
         return True

@@ -77,6 +77,7 @@ class DurableEventPort(PortBase):
         self._check(lane, payload, cause, live=False)
         if not self._streams_there:
             timeout_s = await self._make_streams(subject, timeout_s)
+        bus.release_events()
         number = bus.take_numbers(1)
         body = bus.seal_event(lane, payload, cause, number)
         identity = f"{self.source}:{bus.epoch}:{number}"  # its `MessageId`

@@ -45,6 +45,7 @@ class EventPort(PortBase):
         name = full_name(message)
         serialize(message)  # raises if it is not a message
         lane = self.lane(self.bus.subjects.event(name, topic), name, hops)
+        lane.events = True
         lane.encode = type(message).SerializeToString
         self.events = with_room(self.events)
         self.events[key] = lane

@@ -528,6 +528,15 @@ class Confirming(Protocol):
 
 
 @runtime_checkable
+class FlushNotifying(Protocol):
+    """A transport whose `flush` also covers the messages that its user has not passed to it yet."""
+
+    def before_flush(self, send_waiting: Callable[[], None]) -> None:
+        """Call `send_waiting` at the start of each `flush`. It replaces any earlier callback."""
+        ...
+
+
+@runtime_checkable
 class Inspecting(Protocol):
     """An optional interface of transports that report the state of streams and delete single messages."""
 

@@ -64,6 +64,7 @@ class MemoryTransport:
         self._linked: dict[asyncio.Future[None], None] = {}
         self._largest = broker.max_payload + MESSAGE_BYTES
         self._max_waiting = broker.max_waiting
+        self._send_waiting: Callable[[], None] = lambda: None
         self._known = broker.exchange.routes.cache
 
     @property
@@ -144,8 +145,13 @@ class MemoryTransport:
             self._exchange.control(self._link, lambda: self._register(interest), surely=True)
         return interest
 
+    def before_flush(self, send_waiting: Callable[[], None]) -> None:
+        """See `FlushNotifying.before_flush`."""
+        self._send_waiting = send_waiting
+
     async def flush(self, *, timeout_s: float = 5.0) -> None:
         """See `Transport.flush`."""
+        self._send_waiting()
         await self._ask(_nothing, timeout_s, "flush")
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:

@@ -126,6 +126,7 @@ class NatsTransport:
         self.makes_streams = makes_streams
         self._sent = 0
         self._dropped = 0
+        self._send_waiting: Callable[[], None] = lambda: None
         self._consumptions: dict[PullConsumer | OrderedConsumer, None] = {}
         self._consumers = 0
         self._links = ConnectionSupervisor(
@@ -309,8 +310,13 @@ class NatsTransport:
             raise self._links.no_link()
         await link.writable(timeout_s)
 
+    def before_flush(self, send_waiting: Callable[[], None]) -> None:
+        """See `FlushNotifying.before_flush`."""
+        self._send_waiting = send_waiting
+
     async def flush(self, *, timeout_s: float = 5.0) -> None:
         """See `Transport.flush`."""
+        self._send_waiting()
         await asyncio.sleep(0)  # job acknowledgements are written at the end of this loop iteration
         link = self._links.link
         if link is None:
