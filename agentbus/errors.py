@@ -38,6 +38,8 @@
     |-- BoardFull                 a team's board has reached its limit
     |-- CheckpointInvalid         a saved state is truncated, altered or of another version: `reasons`
     |-- LedgerInvalid             a log, note or proof failed verification: `index`, `path`
+    |-- ChainFailed               an EVM chain refused a transaction, or the key has too few coins
+    |   `-- ChainUnavailable        the chain did not answer or confirm in time               retry
     |-- ContentFailed             content could not be read, stored or transferred
     |   |-- ContentNotFound         no running node provides the content to this agent        retry
     |   |-- ContentInvalid          the bytes do not match their address or format
@@ -580,6 +582,25 @@ class LedgerInvalid(AgentBusError):
         super().__init__(text)
         self.index = index
         self.path = path
+
+
+class ChainFailed(AgentBusError):
+    """An EVM chain refused a request or a transaction, or the key has too few coins.
+
+    Remedy:
+        The message names the cause. If coins are missing, send coins to the address in the message.
+    """
+
+
+class ChainUnavailable(ChainFailed):
+    """The endpoint of an EVM chain did not answer, or a transaction was not confirmed in time and may still run.
+
+    Remedy:
+        Check the URL and the chain's node, and repeat the call. The same `Chain` sends the same signed bytes again.
+    """
+
+    retryable = True
+    code = 503
 
 
 class ContentFailed(AgentBusError):

@@ -163,6 +163,7 @@ class BuyerTab:
             total=self.payment.total,
             proof=self.payment.proof,
             closed=closed,
+            payer=self.terms.payer if closed else "",
         )
         with suppress(AgentBusError):
             await self._speaker.publish(update, topic=self.terms.seller)

@@ -197,6 +197,11 @@ async def _sweep_tabs(agent: Agent, ctx: Context) -> None:
     await _seller(agent).sweep()
 
 
+@every(SWEEP_S, immediately=True)
+async def _recover_tabs(agent: Agent, ctx: Context) -> None:
+    await _seller(agent).recover()
+
+
 @rpc(FindListings, HireListings, concurrency=AT_ONCE)
 async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> HireListings:
     payee = _seller(agent).payee
@@ -237,5 +242,6 @@ async def _update_tab(agent: Agent, update: TabUpdate, ctx: Context) -> None:
 
 
 _BEHAVIORS: Mapping[str, Any] = {
-    each.__name__: each for each in (_start_selling, _stop_selling, _sweep_tabs, _find_listings, _open_tab, _update_tab)
+    each.__name__: each
+    for each in (_start_selling, _stop_selling, _sweep_tabs, _recover_tabs, _find_listings, _open_tab, _update_tab)
 }

@@ -20,6 +20,9 @@ class Payments(Protocol):
     """A way to pay for tabs. The buyer calls `open` and `pay`, and the seller calls the other methods.
 
     Payments are running totals, so the latest one replaces all earlier ones. The calls for one tab never overlap.
+
+    An implementation may also have ``async def recover(self, ctx)``. The seller calls it after its start and then every
+    5 s, so that it can settle the tabs that a crash or a failed `close` has left behind.
     """
 
     async def payee(self, ctx: Context) -> Payee:

@@ -221,6 +221,9 @@ class Seller:
         if update.payment > tab.counted.number:
             await self._verify(tab)
         if update.closed:
+            if update.payer:
+                with suppress(AgentBusError):  # Even a tab without calls may have locked funds.
+                    await self._accept(tab, update.payer)
             await self._close(tab)
             self._lapse(tab.debtor)
 
@@ -273,6 +276,10 @@ class Seller:
             self._lapse(debtor)
             if not debtor.tabs:
                 del self._debtors[debtor.name]
+
+    async def recover(self) -> None:
+        if (recover := getattr(self._payments, "recover", None)) is not None:
+            await recover(self._ctx)
 
     async def stop(self) -> None:
         await asyncio.gather(*(self._close(tab) for debtor in self._debtors.values() for tab in debtor.tabs.values()))

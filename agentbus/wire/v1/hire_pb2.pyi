@@ -75,7 +75,7 @@ class TabOpened(_message.Message):
     def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ...) -> None: ...
 
 class TabUpdate(_message.Message):
-    __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed")
+    __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed", "payer")
     ID_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -84,6 +84,7 @@ class TabUpdate(_message.Message):
     TOTAL_FIELD_NUMBER: _ClassVar[int]
     PROOF_FIELD_NUMBER: _ClassVar[int]
     CLOSED_FIELD_NUMBER: _ClassVar[int]
+    PAYER_FIELD_NUMBER: _ClassVar[int]
     id: str
     calls: int
     open: _containers.RepeatedScalarFieldContainer[int]
@@ -92,7 +93,8 @@ class TabUpdate(_message.Message):
     total: int
     proof: bytes
     closed: bool
-    def __init__(self, id: _Optional[str] = ..., calls: _Optional[int] = ..., open: _Optional[_Iterable[int]] = ..., arrived: _Optional[int] = ..., payment: _Optional[int] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., closed: bool = ...) -> None: ...
+    payer: str
+    def __init__(self, id: _Optional[str] = ..., calls: _Optional[int] = ..., open: _Optional[_Iterable[int]] = ..., arrived: _Optional[int] = ..., payment: _Optional[int] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., closed: bool = ..., payer: _Optional[str] = ...) -> None: ...
 
 class PaymentDue(_message.Message):
     __slots__ = ("urgent",)

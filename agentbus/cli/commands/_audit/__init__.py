@@ -1,7 +1,7 @@
 """Verify and read an audit log in a folder. No broker is needed.
 
 verify checks the whole log against its signed checkpoint and the checkpoints of its witnesses. It reports the first
-altered record.
+altered record. With --rpc and --anchor, it also compares the log with the root in a smart contract.
 
 prove prints a proof that a record is in the log. Anybody can check this proof.
 
@@ -59,6 +59,9 @@ def configure(parser: ArgumentParser) -> None:
         help="with verify: how many witnesses must have cosigned the log's checkpoint (default: every witness "
         "whose key is given)",
     )
+    parser.add_argument("--rpc", metavar="URL", help="with verify: the JSON-RPC endpoint of the chain of --anchor")
+    parser.add_argument("--anchor", metavar="ADDRESS", help="with verify: the address of the log's contract anchor")
+    parser.add_argument("--chain-id", type=count, metavar="N", help="with --rpc: refuse a chain that has another id")
     parser.add_argument(
         "-n",
         dest="count",
@@ -81,6 +84,9 @@ def execute(arguments: Namespace) -> int:
         raise UsageError(f"{arguments.what} takes no INDEX: agentbus audit {arguments.what} DIR")
     if (arguments.checkpoints or arguments.quorum) and arguments.what != "verify":
         raise UsageError("--checkpoint and --quorum go with verify: agentbus audit verify DIR --checkpoint FILE")
+    on_chain = (arguments.rpc, arguments.anchor, arguments.chain_id) != (None, None, None)
+    if on_chain and not (arguments.rpc and arguments.anchor and arguments.what == "verify"):
+        raise UsageError("an anchor needs both options: agentbus audit verify DIR --rpc URL --anchor ADDRESS")
     if arguments.follow and arguments.what != "tail":
         raise UsageError("--follow goes with tail: agentbus audit tail DIR --follow")
     if arguments.about and (arguments.what != "show" or arguments.index is not None):

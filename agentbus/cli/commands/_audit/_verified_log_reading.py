@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from argparse import Namespace
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import ConfigurationError, LedgerInvalid
-from agentbus.ledger import NOTE, Checkpoint, Key, Note, Reader, Record, Report, open_checkpoint, read_record, verify
+from agentbus.ledger import (
+    NOTE,
+    Checkpoint,
+    Finding,
+    Key,
+    Note,
+    Reader,
+    Record,
+    Report,
+    open_checkpoint,
+    read_record,
+    verify,
+)
 from agentbus.ledger._log_directory import content_of
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
 from agentbus.observability._terminal_escaping import shell_word
@@ -20,6 +34,9 @@ from ... import _output as output
 from ..._error_output import UsageError, printable
 from ..._types._message_type_registry import KnownTypes, load_types
 from ._record_output import COLUMNS, NUMBERS, as_json, row
+
+if TYPE_CHECKING:
+    from agentbus.chain._anchor import AnchoredRoot
 
 FOLLOW_S = 0.5
 """Seconds between two polls of the checkpoint."""
@@ -38,14 +55,29 @@ def verify_folder(arguments: Namespace) -> int:
             f"--quorum {arguments.quorum}: the keys of {witnesses} witnesses are given. Add more keys with --key"
         )
     folder = _folder(arguments)
+    anchor = _read_anchor(arguments) if arguments.anchor else None  # This comes first, because the log may be growing.
     report = verify(folder, keys, [_content(name) for name in arguments.checkpoints], quorum=arguments.quorum)
+    anchored = 0
+    if anchor is not None:
+        if conflict := anchor.audit(folder, report.checkpoint):
+            report = replace(report, findings=(Finding(conflict), *report.findings))
+        elif report.ok:
+            anchored = anchor.size
     signed = any(key.kind == NOTE for key in keys)
     if arguments.json:
-        output.record(_told(report, signed))
+        output.record({**_told(report, signed), **({} if anchor is None else {"anchored": anchored})})
     else:
-        for line in _lines(report, signed):
+        for line in _lines(report, signed, anchored):
             output.line(printable(line))
     return 0 if report.ok else 1
+
+
+def _read_anchor(arguments: Namespace) -> AnchoredRoot:
+    from agentbus.chain._anchor import AnchoredRoot
+    from agentbus.chain._client import Chain, DeployedContract
+
+    chain = Chain(arguments.rpc, chain_id=arguments.chain_id)
+    return asyncio.run(AnchoredRoot.read(DeployedContract(chain, "anchor", arguments.anchor)))
 
 
 def prove(arguments: Namespace) -> int:
@@ -197,7 +229,7 @@ class VerifiedRecords:
 # -- showing -----------------------------------------------------------------------------------------------------------
 
 
-def _lines(report: Report, signed: bool) -> Iterator[str]:
+def _lines(report: Report, signed: bool, anchored: int) -> Iterator[str]:
     checkpoint = report.checkpoint
     if checkpoint is not None:
         yield f"{checkpoint.origin}: {checkpoint.size} records"
@@ -210,6 +242,8 @@ def _lines(report: Report, signed: bool) -> Iterator[str]:
             f"a checkpoint confirms {report.agreed} records, but its signer was not verified. Give the witness's "
             "key with --key"
         )
+    if anchored:
+        yield f"as the chain has anchored it at {anchored} records"
     if report.pending and checkpoint is None:
         yield f"there is no checkpoint yet; the journal has {report.pending} records"
     elif report.pending:
@@ -219,7 +253,7 @@ def _lines(report: Report, signed: bool) -> Iterator[str]:
     if len(report.findings) > LISTED:
         yield f"wrong: and {len(report.findings) - LISTED} things more"
     if report.ok and checkpoint is not None:
-        yield _confirmed(report.witnessed, checkpoint.size)
+        yield _confirmed(max(report.witnessed, anchored), checkpoint.size)
     elif report.first_broken is not None:
         yield f"first broken record: {report.first_broken}"
 

@@ -1,0 +1,135 @@
+"""eth-tester behind a JSON-RPC endpoint on loopback, which can lose requests and answers."""
+
+import json
+import os
+import sys
+import threading
+from collections.abc import Mapping
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+from agentbus import Node
+from agentbus.chain import Chain
+from agentbus.ledger import Folder, Kind, Ledger, Record
+
+
+class LocalChain:
+    """Attributes:
+    faults: Maps a method to what happens to its next requests: "request lost", "answer lost" or "forgotten".
+    away: Whether every request gets the HTTP status 503.
+    sent: The signed transactions that have arrived.
+    log_span: The most blocks in one search for events.
+    """
+
+    def __init__(self):
+        limit = sys.getrecursionlimit()  # The libraries raise it, which would affect other tests.
+        from web3 import EthereumTesterProvider, Web3
+
+        provider = EthereumTesterProvider()
+        sys.setrecursionlimit(limit)
+        self.web3, self.tester, self.url = Web3(provider, middleware=[]), provider.ethereum_tester, ""
+        self._request = provider.request_func(self.web3, self.web3.middleware_onion)
+        self._lock = threading.Lock()
+        self._start = self.tester.take_snapshot()
+        self.reset()
+
+    def reset(self):
+        self.faults, self.away, self.sent, self.log_span = {}, False, [], 10**9
+        with self._lock:
+            self.tester.revert_to_snapshot(self._start)
+
+    def client(self, key, coins=10**20, **options):
+        """Create a key file, and return a client whose account has `coins`."""
+        key.write_text(os.urandom(32).hex())
+        chain = Chain(self.url, key=key, **options)
+        if coins:
+            with self._lock:
+                self.web3.eth.send_transaction({"from": self.web3.eth.accounts[0], "to": chain.address, "value": coins})
+        return chain
+
+    def mine(self, later_s=0):
+        with self._lock:
+            if later_s:
+                self.tester.time_travel(self.web3.eth.get_block("pending")["timestamp"] + later_s)
+            self.tester.mine_blocks(1)
+
+    def gas(self):
+        """Return the gas of each transaction in `sent`."""
+        with self._lock:
+            hashes = dict.fromkeys(self.web3.keccak(hexstr=raw) for raw in self.sent)
+            return [self.web3.eth.get_transaction_receipt(each)["gasUsed"] for each in hashes]
+
+    def answer(self, method, params):
+        fault = self.faults[method].pop(0) if self.faults.get(method) else None
+        if self.away:
+            return None
+        if method == "eth_sendRawTransaction":
+            self.sent.append(params[0])
+        if fault in ("request lost", "forgotten"):
+            return None if fault == "request lost" else {"result": "0x" + "00" * 32}
+        if method == "eth_getLogs" and int(params[0]["toBlock"], 16) - int(params[0]["fromBlock"], 16) >= self.log_span:
+            return {"error": {"code": -32602, "message": "the range is too large"}}
+        try:
+            with self._lock:
+                response = self._request(method, params)
+        except Exception as error:
+            response = {"error": {"code": -32000, "message": str(error)}}
+        if fault == "answer lost":
+            return None
+        return {"error": response["error"]} if "error" in response else {"result": _hexadecimal(response["result"])}
+
+
+def _hexadecimal(value):
+    if isinstance(value, Mapping):
+        return {key: _hexadecimal(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_hexadecimal(each) for each in value]
+    if isinstance(value, bytes):
+        return f"0x{bytes(value).hex()}"
+    return hex(value) if type(value) is int else value
+
+
+@contextmanager
+def local_chain():
+    chain = LocalChain()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            answer = chain.answer(asked["method"], asked["params"])
+            self.send_response(503 if answer is None else 200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"jsonrpc": "2.0", "id": asked["id"], **(answer or {})}).encode())
+
+        def log_message(self, *_): ...
+
+    class Server(HTTPServer):
+        request_queue_size = 128
+
+        def handle_error(self, *_): ...  # A cancelled client has closed its connection.
+
+    with Server(("127.0.0.1", 0), Handler) as server:
+        chain.url = f"http://127.0.0.1:{server.server_port}"
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        try:
+            yield chain
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def ledger_in(folder, key):
+    return Ledger(Folder(folder), key, witnesses={}, hear=False)
+
+
+async def add_records(ledger, count, text=b"honest"):
+    for _ in range(count):
+        ledger.put(Record(at_us=1, kind=Kind.DECIDED, agent="ada", node="office", type="office.Rule"), text)
+    await ledger.durable()
+
+
+async def write_log(folder, key, count, text=b"honest"):
+    ledger = ledger_in(folder, key)
+    async with Node("memory://", agents=[ledger]):
+        await add_records(ledger, count, text)

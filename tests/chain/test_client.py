@@ -1,0 +1,111 @@
+"""Keys, transactions, the stored bytecode, and `agentbus chain deploy`."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from agentbus.chain import Chain, _client
+from agentbus.chain._client import DeployedContract
+from agentbus.errors import ChainFailed, ChainUnavailable, ConfigurationError
+from tests.cli.commands import ROOT, agentbus, finish, start
+from tests.waiting import until
+
+from .compile import CONTRACTS
+
+SEND = "eth_sendRawTransaction"
+
+
+def test_the_stored_bytecode_is_compiled_from_the_sources(tmp_path):
+    subprocess.run([sys.executable, "-m", "tests.chain.compile", tmp_path], cwd=ROOT, check=True)
+    for name in _client.CONTRACTS:
+        fresh = json.loads((tmp_path / f"{name}.json").read_text())
+        assert fresh == _client.compiled(name), f"Run `python -m tests.chain.compile` to update {CONTRACTS}"
+
+
+async def test_two_clients_with_one_key_never_share_a_nonce(evm, tmp_path):
+    clients = [evm.client(tmp_path / "key"), Chain(evm.url, key=tmp_path / "key")]
+    addresses = await asyncio.gather(*(client.deploy("anchor") for client in clients * 2))
+    assert len(set(addresses)) == len(set(evm.sent)) == 4
+
+
+@pytest.mark.parametrize("fault", ["request lost", "answer lost", "forgotten"])
+async def test_a_lost_transaction_is_sent_again_unchanged(evm, tmp_path, monkeypatch, fault):
+    monkeypatch.setattr(_client, "RESEND_S", 0.0)
+    chain = evm.client(tmp_path / "key")
+    evm.faults[SEND] = [fault]
+    await DeployedContract(chain, "anchor", await chain.deploy("anchor")).check()
+    assert evm.sent == evm.sent[:1] * (1 if fault == "answer lost" else 2)
+
+
+@pytest.mark.parametrize(("then", "transactions"), [("anchor", 1), ("tabs", 2)])
+async def test_a_transaction_that_timed_out_is_finished_before_the_next(evm, tmp_path, then, transactions):
+    chain = evm.client(tmp_path / "key", timeout_s=0.001)
+    evm.faults[SEND] = ["request lost"]
+    with pytest.raises(ChainUnavailable, match="may still run"):
+        await chain.deploy("anchor")
+    chain.timeout_s = 60
+    await DeployedContract(chain, then, await chain.deploy(then)).check()
+    assert evm.sent[0] == evm.sent[1]
+    assert len(evm.gas()) == transactions
+
+
+async def test_a_transaction_waits_for_its_confirmations(evm, tmp_path):
+    deploying = asyncio.create_task(evm.client(tmp_path / "key", confirmations=2).deploy("anchor"))
+    evm.faults["eth_blockNumber"] = polls = [None, None]
+    await until(lambda: not polls or deploying.done())
+    assert not deploying.done()
+    evm.mine()
+    assert (await deploying).startswith("0x")
+
+
+@pytest.mark.parametrize("coins", [0, 10**14])
+async def test_a_key_without_enough_coins_is_named(evm, tmp_path, coins):
+    chain = evm.client(tmp_path / "key", coins)
+    with pytest.raises(ChainFailed, match=f"{chain.address} has .* Send coins"):
+        await chain.deploy("tabs")
+    assert not evm.sent
+
+
+async def test_the_wrong_chain_and_the_wrong_contract_are_refused(evm, tmp_path):
+    chain = evm.client(tmp_path / "key")
+    with pytest.raises(ConfigurationError, match="not chain 5"):
+        await Chain(evm.url, key=tmp_path / "key", chain_id=5).deploy("tabs")
+    with pytest.raises(ConfigurationError, match="has no contract"):
+        await DeployedContract(chain, "tabs", chain.address).check()
+    with pytest.raises(ConfigurationError, match="has another contract"):
+        await DeployedContract(chain, "tabs", await chain.deploy("anchor")).check()
+    for address in ("0x12", "0x5FbDB2315678afecb367f032d93F642f64180aA3", None):
+        with pytest.raises(ConfigurationError, match="not an address"):
+            DeployedContract(chain, "tabs", address)
+
+
+async def test_errors_show_no_secret(evm, tmp_path):
+    secret = "c0ffee" * 10 + "c0ff"
+    (tmp_path / "long").write_text(secret + "00")
+    (tmp_path / "zero").write_text("0" * 64)
+    for key in (secret, Path(secret), tmp_path / "long", tmp_path / "zero", tmp_path / "missing"):
+        with pytest.raises(ConfigurationError, match="key") as raised:
+            Chain(evm.url, key=key)
+        assert "c0ffee" not in str(raised.value)
+    with pytest.raises(ConfigurationError, match="http://HOST:PORT"):
+        Chain("127.0.0.1:8545")
+    evm.away = True
+    with pytest.raises(ChainUnavailable, match="503") as raised:
+        await Chain(f"{evm.url}/{secret}").id()
+    assert "c0ffee" not in str(raised.value)
+
+
+async def test_the_command_deploys_and_keeps_the_recursion_limit(evm, tmp_path):
+    chain = evm.client(tmp_path / "key")
+    script = "import sys; from agentbus.cli import main; main(sys.argv[1:]); print(sys.getrecursionlimit())"
+    words = ("chain", "deploy", "tabs", "--rpc", evm.url, "--key", str(tmp_path / "key"))
+    address, limit = (await finish(await start("-c", script, *words))).out.split()
+    await DeployedContract(chain, "tabs", address).check()
+    assert limit == "1000"
+    ended = await finish(await start("-c", f"import sys; sys.modules['coincurve'] = None; {script}", *words))
+    assert "pip install 'agentbus-network[chain]'" in ended.err
+    assert (await agentbus("chain", "deploy", "bank", *words[3:])).status == 2

@@ -1,0 +1,213 @@
+"""The contract `tabs`, `ChainPayments`, and `agentbus chain reclaim`."""
+
+import asyncio
+import shutil
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from agentbus import Agent, Message, Node, Refused, rpc
+from agentbus.chain import Chain, ChainPayments, _payments, reclaim
+from agentbus.chain._payment_channels import TabsContract
+from agentbus.cli import main
+from agentbus.errors import AgentBusError, ChainFailed, ConfigurationError
+from agentbus.hire import Payment, _seller, hire, listings, priced
+from tests.waiting import until
+
+
+class Echo(Message, package="tests.chain"):
+    text: str = ""
+
+
+class Shop(Agent):
+    def __init__(self, payments):
+        self.payments, self.calls = payments, 0
+
+    @rpc(Echo, Echo)
+    @priced(call=10, credit=20)
+    async def echo(self, asked, ctx):
+        self.calls += 1
+        return asked
+
+
+@dataclass
+class Market:
+    buyer: Chain
+    seller: Chain
+    address: str
+    folder: Path
+
+    @asynccontextmanager
+    async def open(self, **options):
+        shop = Shop(ChainPayments(self.seller, self.address, folder=self.folder, **options))
+        async with Node("memory://", agents=[shop]) as node:
+            yield shop, node, (await listings(node, Echo, to="shop"))[0]
+
+    def files(self):
+        return sorted(path.suffix for path in self.folder.glob("*/[0-9a-f]*"))
+
+    async def tabs(self):
+        """Return the amount and the collected total of each tab."""
+        contract = TabsContract(self.buyer, self.address)
+        states = [await contract.state(name) for name in await contract.names(self.buyer.address)]
+        return [(state.amount, state.collected) for state in states]
+
+
+@pytest.fixture
+async def market(evm, tmp_path):
+    buyer, seller = evm.client(tmp_path / "buyer"), evm.client(tmp_path / "seller")
+    address = await seller.deploy("tabs")
+    evm.sent.clear()
+    return Market(buyer, seller, address, tmp_path / "totals")
+
+
+async def settled(evm, market, transactions):
+    await until(lambda: len(set(evm.sent)) == transactions and not market.files())
+    assert await market.buyer.balance(market.address) == 0
+
+
+@pytest.mark.parametrize(("calls", "transactions"), [(20, 3), (0, 2), (100, 2)])
+async def test_the_seller_collects_the_total_and_releases_the_rest(evm, market, calls, transactions):
+    async with market.open(tick_wei=7) as (_, node, listing):
+        payments = ChainPayments(market.buyer, market.address, tick_wei=7)
+        async with hire(node, listing, limit=1000, payments=payments) as tab:
+            for _ in range(calls):
+                await tab.request(Echo(), Echo)
+            assert await market.buyer.balance(market.address) == 7000
+        await settled(evm, market, transactions)
+    assert await market.tabs() == [(70 * calls, 70 * calls)]
+    assert sum(evm.gas()) <= 300_000
+
+
+async def test_the_seller_collects_from_a_buyer_that_has_vanished(evm, market, monkeypatch):
+    async with (
+        market.open() as (shop, node, listing),
+        hire(node, listing, limit=1000, payments=ChainPayments(market.buyer, market.address)) as tab,
+    ):
+        await tab.request(Echo(), Echo)
+        await until(lambda: ".json" in market.files())
+        replica = ChainPayments(market.seller, market.address, folder=market.folder)
+        await replica.payee(shop.__seller__._ctx)
+        await replica.recover(shop.__seller__._ctx)
+        assert len(evm.sent) == 1, "another process of the seller must not settle a tab that is in use"
+        monkeypatch.setattr(_seller, "LAPSE_S", 0.0)
+        await shop.__seller__.sweep()
+        await settled(evm, market, 3)
+    assert await market.tabs() == [(10, 10)]
+
+
+async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market):
+    async with market.open() as (_, node, listing):
+        async with hire(node, listing, limit=1000, payments=ChainPayments(market.buyer, market.address)) as tab:
+            await tab.request(Echo(), Echo)
+            await until(lambda: ".json" in market.files())
+            crashed = shutil.copytree(market.folder, market.folder.with_name("crashed"))
+            evm.away = True
+    assert market.files() == [".json", ".lock"]
+    evm.away, market.folder = False, crashed
+    async with market.open():
+        await settled(evm, market, 3)
+    assert await market.tabs() == [(10, 10)]
+
+
+@pytest.mark.parametrize("fault", ["no such tab for the seller", "Lock the whole limit", "expires in", "no such tab"])
+async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fault):
+    monkeypatch.setattr(_payments, "LAG_S", 0.0)
+
+    class Cheating(ChainPayments):
+        async def open(self, speaker, tab):
+            changes = {
+                "no such tab for the seller": {"payee": replace(tab.payee, account=market.buyer.address)},
+                "Lock the whole limit": {"limit": 999},
+                "no such tab": {"id": "another"},
+            }
+            return await super().open(speaker, replace(tab, **changes.get(fault, {})))
+
+    payments = Cheating(market.buyer, market.address, lasts_s=100 if fault == "expires in" else 86_400)
+    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+        with pytest.raises(Refused, match=fault):
+            await tab.request(Echo(), Echo)
+    assert shop.calls == 0
+
+
+async def test_the_seller_stops_early_and_counts_only_totals_that_it_can_collect(market):
+    payments = ChainPayments(market.buyer, market.address, lasts_s=4000)
+    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+        await tab.request(Echo(), Echo)
+        terms, ctx, counted = tab._current.terms, shop.__seller__._ctx, Payment(1, 10)
+        assert shop.__seller__.find(terms.buyer, terms.id).expires_s - asyncio.get_running_loop().time() <= 3000
+        good = await payments.pay(node, terms, counted, 20)
+        for bad in (
+            replace(good, total=30),
+            replace(good, proof=b"short"),
+            replace(good, proof=bytes(65)),
+            await payments.pay(node, terms, counted, 1001),
+            await payments.pay(node, terms, counted, 5),
+            await payments.pay(node, replace(terms, id="another"), counted, 20),
+            await shop.payments.pay(node, terms, counted, 20),
+        ):
+            assert await shop.payments.verify(ctx, terms, counted, bad) == counted
+        assert await shop.payments.verify(ctx, terms, counted, good) == good
+
+
+async def test_both_sides_must_agree_and_have_coins(evm, market, tmp_path):
+    poor = evm.client(tmp_path / "poor", coins=0)
+    async with market.open() as (_, node, listing):
+        for payments, error, text in [
+            (ChainPayments(market.buyer, market.address, tick_wei=2), ConfigurationError, "tick_wei"),
+            (ChainPayments(market.buyer, market.buyer.address), ConfigurationError, "no contract"),
+            (ChainPayments(poor, market.address), ChainFailed, "no coins"),
+            (None, ConfigurationError, "is paid on ledger 'chain-"),
+        ]:
+            with pytest.raises(error, match=text):
+                async with hire(node, listing, limit=1000, payments=payments):
+                    pass
+    with pytest.raises(AgentBusError, match="no coins"):
+        async with replace(market, seller=poor).open():
+            pass
+    assert not evm.sent
+
+
+async def test_the_contract_pays_each_total_once_and_only_to_the_seller(market):
+    buyer, seller = TabsContract(market.buyer, market.address), TabsContract(market.seller, market.address)
+    await seller.open("tab", market.buyer.address, 1, 3600)  # A stranger cannot take the name first.
+    await buyer.open("tab", market.seller.address, 100, 3600)
+    name, chain_id = buyer.name(market.buyer.address, "tab"), await market.buyer.id()
+
+    def signed(total, chain_id=chain_id, by=market.buyer):
+        return name, total, by._key.sign(buyer.digest(chain_id, name, total))
+
+    await seller.collect(*signed(30))
+    for reason, attempt in [
+        ("cannot be collected", lambda: seller.collect(*signed(30))),
+        ("cannot be collected", lambda: seller.collect(*signed(101))),
+        ("has not signed", lambda: seller.collect(*signed(40, chain_id=1))),
+        ("has not signed", lambda: seller.collect(*signed(40, by=market.seller))),
+        ("only the seller", lambda: buyer.collect(*signed(40))),
+        ("before its expiry", lambda: buyer.send("release", name)),
+        ("exists", lambda: buyer.open("tab", market.seller.address, 100, 3600)),
+    ]:
+        with pytest.raises(ChainFailed, match=reason):
+            await attempt()
+    await seller.collect(*signed(50))
+    assert await market.buyer.balance(market.address) == 51
+
+
+async def test_reclaim_takes_back_only_expired_tabs(evm, market, tmp_path, capsys):
+    contract = TabsContract(market.buyer, market.address)
+    await contract.open("short", market.seller.address, 100, 3600)
+    await contract.open("long", market.seller.address, 7, 86_400)
+    assert [(tab.wei, tab.returned) for tab in await reclaim(market.buyer, market.address)] == [
+        (100, False),
+        (7, False),
+    ]
+    assert await reclaim(market.seller, market.address) == []
+    evm.mine(later_s=3600)
+    evm.log_span = 2
+    words = ["chain", "reclaim", "--rpc", evm.url, "--key", str(tmp_path / "buyer"), market.address]
+    assert await asyncio.to_thread(main, words) == 0
+    first, second = capsys.readouterr().out.splitlines()
+    assert (first.startswith("took back 100 wei"), "locked until" in second) == (True, True)
+    assert await market.buyer.balance(market.address) == 7
