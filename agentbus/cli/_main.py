@@ -42,6 +42,7 @@ COMMANDS = {
     "gateway": "serve agents by MCP, A2A, the OpenAI chat API and plain HTTP",
     "mcp": "serve agents as an MCP server on standard input and output",
     "hire": "list the services that agents offer for a price",
+    "chain": "deploy smart contracts on an EVM chain, and reclaim expired tabs",
     "load": "run a load test against agents",
     "tap": "print messages live as they pass through the broker",
     "content": "store, share and download files of any size",

@@ -262,6 +262,7 @@ PAGES: Mapping[str, Page] = {
         "An `Agreement` tracks one deal, from the demand to the payment in the escrow ledger.",
     ),
     "ledger": Page("Audit log", ("agentbus.ledger",)),
+    "chain": Page("Smart contracts", ("agentbus.chain",)),
     "blackboard": Page("Blackboard", ("agentbus.blackboard",)),
     "charts": Page(
         "Charts",
