@@ -12,6 +12,7 @@ import logging
 import os
 import ssl
 from email.utils import formatdate
+from functools import partial
 from typing import Any, Self
 
 import h11
@@ -20,6 +21,7 @@ from uvicorn import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
+from .._shared_listeners import BACKLOG, SharedListeners
 from ..errors import ConfigurationError
 
 PROGRESS_BYTES = 1 << 16
@@ -28,7 +30,6 @@ GRACE_S = 0.5
 """Seconds that responses may continue after `WebServer.stop`."""
 LEAVE_S = 1.0
 """Seconds that a refused client has to read the error response."""
-BACKLOG = 2048
 FULL = b"too many clients are connected. Try again in a few seconds\n"
 
 _errors = logging.getLogger("uvicorn.error.agentbus")
@@ -49,6 +50,7 @@ class WebServer:
         tls_key: A PEM file with the private key, unless `tls_cert` contains the key.
         max_connections: The connection limit. Further clients receive status 503.
         patience_s: The time that a client has to send the head of a request, and to send or receive 64 KiB of a body.
+        agent: The name of the agent that serves. In a worker process, all copies of this agent share the port.
 
     Attributes:
         url: The address that the server listens on, after `start`.
@@ -65,9 +67,10 @@ class WebServer:
         tls_key: str | os.PathLike[str] | None = None,
         max_connections: int = 4096,
         patience_s: float = 30.0,
+        agent: str = "",
     ) -> None:
         self.url = ""
-        self._name, self._host, self._port = name, host, port
+        self._name, self._host, self._port, self._agent = name, host, port, agent
         self._tls = _tls_context(tls_cert, tls_key)
         self._max_connections, self._patience_s = max_connections, patience_s
         self._config = Config(
@@ -80,25 +83,29 @@ class WebServer:
     async def start(self) -> None:
         """Start listening. Raises `ConfigurationError` if the address is not available."""
         host, port = self._host, self._port
+        serve = partial(
+            asyncio.get_running_loop().create_server,
+            self._accept,
+            backlog=BACKLOG,
+            ssl=self._tls,
+            ssl_handshake_timeout=self._patience_s if self._tls else None,
+        )
         try:
-            self._listener = await asyncio.get_running_loop().create_server(
-                self._accept,
-                host,
-                port,
-                backlog=BACKLOG,
-                ssl=self._tls,
-                ssl_handshake_timeout=self._patience_s if self._tls else None,
-            )
+            if self._agent and SharedListeners.source is not None:
+                self._listeners = [await serve(sock=each) for each in SharedListeners.source(self._agent, host, port)]
+            else:
+                self._listeners = [await serve(host, port)]
         except (OSError, OverflowError) as error:
             raise ConfigurationError(
                 f"{self._name} cannot listen on {host}:{port} ({error}). Choose another port or host"
             ) from error
-        port = self._listener.sockets[0].getsockname()[1]
+        port = self._listeners[0].sockets[0].getsockname()[1]
         self.url = f"{'https' if self._tls else 'http'}://{f'[{host}]' if ':' in host else host}:{port}"
 
     async def stop(self) -> None:
         """Close all connections, and return when all handlers have ended."""
-        self._listener.close()
+        for listener in self._listeners:
+            listener.close()
         try:
             await self._wait_for_handlers()
         finally:

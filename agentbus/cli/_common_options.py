@@ -57,7 +57,7 @@ def settle(arguments: Namespace) -> None:
     told = {name: value for name, value in given.items() if value and not (name == "url" and "@" in value)}
     arguments.link = tuple(word for name, value in told.items() for word in (f"--{name}", value))
     file = arguments.identity or os.environ.get(IDENTITY)
-    arguments.identity = None
+    arguments.identity, arguments.identity_file = None, file or None
     arguments.realm = arguments.realm or arguments.default_realm
     if not file:
         return

@@ -23,6 +23,7 @@ EXTRAS = {
     "river": "detection",
     "starlette": "web",
     "uvicorn": "web",
+    "watchfiles": "reload",
 }
 """The optional packages, and the extra that installs each."""
 

@@ -113,6 +113,7 @@ class Gateway(Agent):
                 port=self._port,
                 tls_cert=self._tls_cert,
                 tls_key=self._tls_key,
+                agent=ctx.me,
             )
             self.url = (await stack.enter_async_context(server)).url
             ctx.log.info("gateway ready", url=self.url, agents=list(self._agents))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Protocol
 
-from .._subjects import check_name
+from .._subjects import check_name, node_of
 from ..agents._handler_context import Context
 from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, EscrowRefused
@@ -148,7 +148,7 @@ class EscrowPayments:
                 f"@on_start, with `await EscrowClient(ctx).open('{name}-opens', {name!r})`",
                 reason=Reason.NO_SUCH_ACCOUNT,
             )
-        if account.owner not in (seller, node):
+        if account.owner not in (seller, node, node_of(node)):
             raise EscrowRefused(
                 f"account {name!r} belongs to {account.owner!r}, not to the seller {seller!r} or its node {node!r}. "
                 "Give the seller an account of its own, with `payments = EscrowPayments(account=...)`",

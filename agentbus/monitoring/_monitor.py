@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from importlib.util import find_spec
 
 from .._validation import shown
@@ -23,6 +24,20 @@ from ..runtime._node import Node
 from ._prometheus import NodeCollector
 
 MAX_CONNECTIONS = 256
+
+RouteHandler = Callable[[Request], Awaitable[Response]]
+
+
+def monitor_server(host: str, port: int, metrics: RouteHandler, readiness: RouteHandler) -> WebServer:
+    """Creates the server for the three routes."""
+
+    async def health(_: Request) -> Response:
+        return PlainTextResponse("ok\n")
+
+    routes = [Route("/metrics", metrics), Route("/healthz", health), Route("/readyz", readiness)]
+    # On loopback, the check of `Host` keeps web pages out. On other addresses, scrapers use any name of the host.
+    app = web_app(routes, host=host) if is_loopback(host) else Starlette(routes=routes)
+    return WebServer(app, name="the monitor", host=host, port=port, max_connections=MAX_CONNECTIONS)
 
 
 class Monitor(NodeExtension):
@@ -56,10 +71,7 @@ class Monitor(NodeExtension):
         if self._server is not None:
             raise ConfigurationError("this Monitor serves a node already. Create a Monitor for each node")
         self._node, self._collector = node, NodeCollector(node)
-        routes = [Route("/metrics", self._metrics), Route("/healthz", self._health), Route("/readyz", self._readiness)]
-        # On loopback, the check of `Host` keeps web pages out. On other addresses, scrapers use any name of the host.
-        app = web_app(routes, host=self._host) if is_loopback(self._host) else Starlette(routes=routes)
-        server = WebServer(app, name="the monitor", host=self._host, port=self._port, max_connections=MAX_CONNECTIONS)
+        server = monitor_server(self._host, self._port, self._metrics, self._readiness)
         await server.start()
         self._server, self.url = server, server.url
         for cell in node.cells.values():
@@ -84,9 +96,6 @@ class Monitor(NodeExtension):
         # The default registry has the metrics of the process, and those that the program has defined.
         body = generate_latest(self._collector) + generate_latest(REGISTRY)
         return Response(body, media_type=CONTENT_TYPE_PLAIN_0_0_4)
-
-    async def _health(self, _: Request) -> Response:
-        return PlainTextResponse("ok\n")
 
     async def _readiness(self, _: Request) -> Response:
         reason = self._node.not_ready

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from .. import __version__
+from .._subjects import node_of
 from ..agents._agent import default_name
 from ..observability._counters import TIME_BOUNDS_S, TimeHistogram
 from ..runtime._agent_statistics import TURNS_OF
@@ -193,7 +194,7 @@ class NodeCollector:
         groups = defaultdict[tuple[str, str], list["AgentRunner"]](list)
         for name, cell in node.cells.items():
             kind = type(cell.agent)
-            label = "*" if by_class else default_name(kind) if name == node.name else name
+            label = "*" if by_class else default_name(kind) if name == node_of(node.name) else name
             groups[label, kind.__name__].append(cell)
         for who, cells in groups.items():
             sums[who].add_counters(cells)

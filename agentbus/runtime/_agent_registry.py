@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
-from .._subjects import check_name
+from .._subjects import check_name, node_of
 from ..agents._agent import Agent, default_name_of, is_hosted
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
@@ -121,7 +121,7 @@ class AgentRegistry:
         """Starts an agent: see `Node.add`."""
         node = self._node
         check_agent(agent, "agents=[...]")
-        name = check_name(name or (node.name if agent.named_after_node else default_name_of(agent)), "agent")
+        name = check_name(name or (node_of(node.name) if agent.named_after_node else default_name_of(agent)), "agent")
         if node.bus.guard is not None:
             node.bus.guard.vouch(name)
         if name in self.cells:

@@ -104,7 +104,7 @@ class NodeConnection:
         bus.shared(CleanContexts)
         self.stream_watch = StreamMonitor(self.transport, self.streams, log, dead=self._identity is None)
         self.streams.when_ready = self.stream_watch.begin
-        self.port = Port(bus, self._node, self.streams.ensure)
+        self.port = Port(bus, bus.node, self.streams.ensure)
         self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
 
     def open(self, key_holders: Callable[[], Sequence[object]]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from os import PathLike, fspath
 from typing import Protocol, cast
 
+from .._subjects import node_of
 from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError
 from ..peers import Electorate
@@ -54,7 +55,7 @@ class NodeIdentity(Protocol):
 
 def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) -> tuple[str, str | None]:
     """Returns a node's realm and name, taken from its identity if it has one. Raises `ConfigurationError` if the
-    arguments contradict the identity.
+    arguments contradict the identity. The name may be that of a worker process of the identity's node.
     """
     if identity is None:
         return realm or "default", name
@@ -64,7 +65,7 @@ def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) ->
             f"identity={file!r} is the name of a file: write identity=Identity.load({file!r}), where Identity is "
             "agentbus.security.Identity"
         )
-    if realm not in (None, identity.realm) or name not in (None, identity.node):
+    if realm not in (None, identity.realm) or (name is not None and node_of(name) != identity.node):
         who = f"node {identity.node!r} of realm {identity.realm!r}"
         raise ConfigurationError(f"this identity belongs to {who}. Omit realm= and name=.")
-    return identity.realm, identity.node
+    return identity.realm, name or identity.node

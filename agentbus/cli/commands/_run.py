@@ -5,15 +5,21 @@ current folder are found, too.
 
 Pass constructor arguments with --set. KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE applies
 only to the agent called NAME. VALUE is parsed as JSON if possible, and is otherwise used as a string.
+
+With --workers N, N processes host copies of the agents. They share requests, durable events and queue groups. Timers,
+other events and the state in memory exist once in each worker.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
-from argparse import ArgumentParser, ArgumentTypeError, Namespace
-from collections.abc import Iterable, Mapping, Sequence
+import os
+from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from agentbus._subjects import check_name
@@ -23,7 +29,7 @@ from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
-from .._common_options import add_link, port, seconds
+from .._common_options import add_link, count, port, seconds
 from .._error_output import UsageError
 from .._output import record
 from .._user_module_imports import check_here, import_here, module_of
@@ -32,6 +38,9 @@ LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}
 DRAIN_S = 5.0
 """The default of `Node`."""
+MAX_WORKERS = 256
+
+Check = Callable[[Mapping[str, type[Agent] | Agent]], None]
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -60,6 +69,13 @@ def configure(parser: ArgumentParser) -> None:
         metavar="[HOST:]PORT",
         help="serve /metrics, /healthz and /readyz at this address (default host: 127.0.0.1)",
     )
+    parser.add_argument(
+        "--workers", type=_workers, metavar="N", help="run the agents in N processes, and restart a process that dies"
+    )
+    parser.add_argument(
+        "--reload", action="store_true", help="restart the agents when a Python file changes; meant for development"
+    )
+    parser.add_argument("--parent", help=SUPPRESS)  # See `_supervisor`.
     parser.add_argument("--log-level", choices=LEVELS, default="info", help="minimum log level (default: info)")
     parser.add_argument(
         "--log-format",
@@ -77,17 +93,45 @@ def _address(text: str) -> tuple[str, int]:
         raise ArgumentTypeError(f"{text!r} is not [HOST:]PORT. Write 9464, or 0.0.0.0:9464") from None
 
 
-def execute(arguments: Namespace) -> int:
+def _workers(text: str) -> int:
+    if (number := count(text)) > MAX_WORKERS:
+        raise ArgumentTypeError(f"{text} workers are more than {MAX_WORKERS}. Use about one for each CPU core")
+    return number
 
+
+def execute(arguments: Namespace) -> int:
     form = FORMATS[arguments.log_format]
     configure_logs(arguments.log_level, json=True if form is None and arguments.json else form)
-    agents = make_agents(arguments.agents, arguments.name, arguments.set)
+    if (arguments.workers or arguments.reload) and os.name != "posix":
+        raise UsageError("--workers and --reload need Linux or macOS. Start the command several times instead")
+    if arguments.parent:
+        from .._supervisor._parent_link import ParentLink
+
+        parent = ParentLink(arguments.parent, arguments.drain)
+        if parent.role == "worker":
+            from .._supervisor._worker import refuse_singletons, run_worker
+
+            return run_worker(arguments, parent, partial(_agents_of, arguments, refuse_singletons))
+    if arguments.reload:
+        from .._supervisor._reloader import reload_until_stopped
+
+        asyncio.run(reload_until_stopped(arguments))
+        return 0
+    if arguments.workers:
+        from .._supervisor._worker_pool import WorkerPool
+
+        return asyncio.run(WorkerPool(arguments).run())
+    on_best_loop(_host(arguments, _agents_of(arguments)))
+    return 0
+
+
+def _agents_of(arguments: Namespace, check: Check | None = None) -> dict[str, Agent]:
+    agents = make_agents(arguments.agents, arguments.name, arguments.set, check)
     if arguments.monitor is not None:
         from agentbus.monitoring import Monitor
 
         agents["(monitor)"] = Monitor(arguments.monitor[1], host=arguments.monitor[0])  # a monitor uses no name
-    on_best_loop(_host(arguments, agents))
-    return 0
+    return agents
 
 
 async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
@@ -118,7 +162,9 @@ class Setting:
     word: str
 
 
-def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[str]) -> dict[str, Agent]:
+def make_agents(
+    words: Sequence[str], names: Sequence[str], settings: Sequence[str], check: Check | None = None
+) -> dict[str, Agent]:
     """Create the agents and return them by name. The name is empty for an agent that is named after its node.
 
     Every argument is either used or rejected with an explanation.
@@ -127,6 +173,7 @@ def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[s
         words: the ``[NAME=]MODULE:AGENT`` arguments.
         names: the names for the agents without ``NAME=``, in order.
         settings: the ``[NAME.]KEY=VALUE`` arguments.
+        check: called with the classes and instances by name, before any constructor runs.
 
     Raises:
         UsageError: an argument is malformed, or a constructor argument is missing or not accepted by any agent.
@@ -137,6 +184,8 @@ def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[s
     """
     found = [_find(word) for word in words]
     named = _named(found, names)
+    if check is not None:
+        check(named)
     given = [_setting(word, named) for word in settings]
     used: set[str] = set()
     agents = {name: _make(name, target, given, used) for name, target in named.items()}

@@ -121,7 +121,7 @@ class AccountServer:
         self._kept[port.source, budget.name] = _DeclaredBudget(port, bucket, budget.terms)
         if self._subscription is None:
             subject = keeper_of(self._bus.subjects.realm, self._bus.node)
-            self._subscription = self._bus.listen(subject, self._hear, CHANGE)
+            self._subscription = self._bus.listen(subject, self._hear, CHANGE, "keeper")  # One worker stores a change.
             await self._bus.transport.flush()
         self._bus.shared(PaymentFactory).sign(
             port.source, budget.name, lambda payment: self._signer.signed(payment, budget.terms)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
+from ..._subjects import node_of
 from ...errors import Unauthorized
 from ._codec import digest, verified_epoch_set
 from ._model import EpochSet, Seat
@@ -85,8 +86,8 @@ class Electorate:
         return self._by_key.get(key)
 
     def seat_of(self, node: str) -> Seat | None:
-        """The seat of a node; None if it has none."""
-        return self._by_node.get(node)
+        """The seat of a node; None if it has none. The worker processes of a node share its seat."""
+        return self._by_node.get(node_of(node))
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
         """Return whether a node has a vote. If `key` is given, the node must also have this key."""

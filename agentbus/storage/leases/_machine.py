@@ -223,7 +223,7 @@ class LeaseMachine:
         if mine or self._unchanged_s >= stale_s:
             return True
         holder = found.record.holder if found.record else None
-        superseded = holder is not None and holder.name == self.me.name and holder.epoch < self.me.epoch
+        superseded = holder is not None and self.me.supersedes(holder)
         if holder is not None and not superseded and not found.over:
             self._takeable_s = None
             return False

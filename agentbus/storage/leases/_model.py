@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, fields
 
+from ..._subjects import worker_number
 from ..._validation import check_duration
 from ...errors import ConfigurationError
 
@@ -68,6 +69,12 @@ class Holder:
 
     def __str__(self) -> str:
         return f"{self.name}@{self.epoch}"
+
+    def supersedes(self, other: Holder) -> bool:
+        """Whether this holder is a later run of the other. A worker process succeeds only its own earlier run."""
+        if self.node != other.node and (worker_number(self.node) or worker_number(other.node)):
+            return False
+        return self.name == other.name and self.epoch > other.epoch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

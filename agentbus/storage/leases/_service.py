@@ -9,11 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from types import TracebackType
 from typing import Protocol, Self
 
+from ..._subjects import worker_number
 from ..._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
+from ...runtime._node_state import nodes
 from ._codec import decode, encode
 from ._machine import LeaseMachine
 from ._model import (
@@ -222,7 +225,9 @@ class Leases:
         on_acquired: Callable[[str, int], None] | None = None,
         on_lost: Callable[[str, str], None] | None = None,
     ) -> None:
-        self.me = me
+        # The workers of a node host agents of the same name, so only the node's name tells their holders apart.
+        worker = next((node.name for node in nodes if worker_number(node.name)), "")
+        self.me = replace(me, node=me.node or worker)
         self.config = config or LeaseConfig()
         self._store = store
         self._judge = judge

@@ -1,0 +1,122 @@
+"""A child process that runs ``agentbus run``, as its parent sees it.
+
+Two socket pairs connect the processes. One carries JSON lines in both directions, and closes when either process ends.
+The other carries the replies for which the child waits, which may include file descriptors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import sys
+from argparse import Namespace
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import agentbus
+
+MAX_LINE_BYTES = 1 << 28
+"""The limit for one message, which may hold all metrics of a worker."""
+
+
+def run_arguments(arguments: Namespace, *, node_name: str | None, workers: int | None) -> list[str]:
+    """Return the arguments of ``agentbus run`` for a child. The child never reloads."""
+    options = {
+        "url": arguments.url,
+        "realm": arguments.realm,
+        "identity": arguments.identity_file,
+        "node-name": node_name,
+        "drain": arguments.drain,
+        "monitor": arguments.monitor and "{}:{}".format(*arguments.monitor),
+        "log-level": arguments.log_level,
+        "log-format": arguments.log_format,
+        "workers": workers,
+    }
+    return [
+        *(f"--{name}={value}" for name, value in options.items() if value is not None),
+        *(f"--name={name}" for name in arguments.name),
+        *(f"--set={setting}" for setting in arguments.set),
+        *(f"--{flag}" for flag in ("json", "debug") if getattr(arguments, flag)),
+        *arguments.agents,
+    ]
+
+
+class SupervisedProcess:
+    """A running child. `start_child` creates it."""
+
+    def __init__(
+        self,
+        process: asyncio.subprocess.Process,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        replies: socket.socket,
+    ) -> None:
+        self.pid = process.pid
+        self.wait = process.wait
+        self._reader, self._writer, self._replies = reader, writer, replies
+
+    async def receive(self) -> dict[str, Any] | None:
+        """Return the child's next message, or None if the child has ended."""
+        with suppress(OSError, asyncio.IncompleteReadError):
+            return json.loads(await self._reader.readuntil())
+        return None
+
+    def send(self, **message: Any) -> None:
+        """Send a message, unless the child has ended."""
+        if not self._writer.is_closing():
+            self._writer.write(json.dumps(message).encode() + b"\n")
+
+    def reply(self, sockets: Sequence[socket.socket] = (), **message: Any) -> None:
+        """Answer a call of `ParentLink.call`. The child gets its own copy of each socket."""
+        with suppress(OSError):  # The child has ended.
+            socket.send_fds(self._replies, [json.dumps(message).encode()], [each.fileno() for each in sockets])
+
+
+@asynccontextmanager
+async def start_child(role: str, words: Sequence[str], *, stop_s: float) -> AsyncGenerator[SupervisedProcess]:
+    """Run ``agentbus run`` until the block ends. The child then gets SIGTERM, and SIGKILL after `stop_s` seconds.
+
+    Args:
+        role: ``worker`` or ``reloaded``.
+        words: The result of `run_arguments`.
+    """
+    (lines, their_lines), (replies, their_replies) = socket.socketpair(), socket.socketpair()
+    descriptors = their_lines.fileno(), their_replies.fileno()
+    # A file such as queue.py in the working directory must not replace a module that agentbus itself imports.
+    safe_path = [] if Path(agentbus.__file__).parents[1] == Path.cwd() else ["-P"]
+    command = [sys.executable, *safe_path, "-m", "agentbus", "run", "--parent={}:{}:{}".format(role, *descriptors)]
+    with lines, replies, their_lines, their_replies:
+        reader, writer = await asyncio.open_connection(sock=lines.dup(), limit=MAX_LINE_BYTES)
+        try:
+            process = await asyncio.create_subprocess_exec(*command, *words, pass_fds=descriptors)
+            their_lines.close()
+            their_replies.close()
+            try:
+                yield SupervisedProcess(process, reader, writer, replies)
+            finally:
+                replies.close()  # A child that waits for a reply could not handle the signal.
+                await _stop(process, stop_s)
+        finally:
+            writer.close()
+
+
+async def _stop(process: asyncio.subprocess.Process, stop_s: float) -> None:
+    with suppress(ProcessLookupError):
+        process.terminate()
+    ended = asyncio.ensure_future(process.wait())
+    deadline = asyncio.get_running_loop().time() + stop_s
+    cancelled: asyncio.CancelledError | None = None
+    while not ended.done():
+        left_s = deadline - asyncio.get_running_loop().time()
+        if left_s <= 0:
+            with suppress(ProcessLookupError):
+                process.kill()
+        try:
+            await asyncio.wait([ended], timeout=left_s if left_s > 0 else None)
+        except asyncio.CancelledError as error:  # The parent must not end before its child.
+            cancelled = error
+    if cancelled is not None:
+        raise cancelled

@@ -1,0 +1,70 @@
+"""A child's connection to its parent. See `_child_process` for the other end.
+
+A parent that is killed cannot stop its children. A thread of each child therefore reads the socket, and ends the
+process when the socket closes. This works even if a handler blocks the event loop.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from agentbus.errors import Closed
+
+ORPHAN_S = 3.0
+"""Seconds beyond the drain time after which a child without a parent is killed."""
+MAX_SOCKETS = 32
+
+
+class ParentLink:
+    """Sends messages to the parent, and stops this process when the parent has ended.
+
+    Args:
+        option: The value of ``--parent``, which is ``ROLE:DESCRIPTOR:DESCRIPTOR``.
+        drain_s: How long running handlers may continue after a stop.
+
+    Attributes:
+        role: ``worker`` or ``reloaded``.
+        on_message: Called in the reading thread with each message of the parent.
+    """
+
+    def __init__(self, option: str, drain_s: float) -> None:
+        self.role, *descriptors = option.split(":")
+        self.on_message: Callable[[dict[str, Any]], None] = lambda _: None
+        self._lines, self._replies = (socket.socket(fileno=int(each)) for each in descriptors)
+        self._lines.set_inheritable(False)
+        self._replies.set_inheritable(False)
+        self._drain_s = drain_s
+        threading.Thread(target=self._read, name="agentbus: parent", daemon=True).start()
+
+    def send(self, **message: Any) -> None:
+        """Send a message, unless the parent has ended."""
+        with suppress(OSError):
+            self._lines.sendall(json.dumps(message).encode() + b"\n")
+
+    def call(self, **message: Any) -> tuple[dict[str, Any], list[socket.socket]]:
+        """Send a message, and block until the parent has replied. Raises `Closed` if the parent is stopping."""
+        self.send(**message)
+        with suppress(OSError):
+            body, descriptors, _, _ = socket.recv_fds(self._replies, 1 << 16, MAX_SOCKETS)
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, False)
+            if body:
+                return json.loads(body), [socket.socket(fileno=each) for each in descriptors]
+        raise Closed("the parent process is stopping")
+
+    def _read(self) -> None:
+        with suppress(OSError, ValueError), self._lines.makefile("rb") as lines:
+            for line in lines:
+                self.on_message(json.loads(line))
+        # The kernel ends the process at this alarm, even if no Python code can run any more.
+        signal.setitimer(signal.ITIMER_REAL, self._drain_s + ORPHAN_S)
+        os.kill(os.getpid(), signal.SIGTERM)
+        threading.Event().wait(self._drain_s + ORPHAN_S)
+        os.kill(os.getpid(), signal.SIGKILL)  # The program has its own handler for the alarm.

@@ -1,0 +1,221 @@
+"""The parent of the worker processes.
+
+A worker that fails before it has started for the first time ends the command, as a single process would end. A worker
+that dies later is restarted. The parent owns what must exist once: the listening sockets, the monitor's server and the
+renewal of the identity.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import socket
+from argparse import Namespace
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any
+
+from agentbus._backoff import backoff_s
+from agentbus._shared_listeners import open_listeners
+from agentbus._subjects import check_name, worker_name
+from agentbus.errors import ConfigurationError
+from agentbus.observability._loggers import get_logger
+from agentbus.runtime._node_identity_interface import whose
+from agentbus.runtime._run_entry_point import until_stopped
+
+from .._error_output import UsageError
+from .._output import record
+from ._child_process import SupervisedProcess, run_arguments, start_child
+
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
+HEALTHY_S = 60.0
+"""After a worker has run for this long, the pauses start again at `FIRST_PAUSE_S`."""
+STOP_S = 30.0
+"""Seconds beyond the drain time after which a stopping worker is killed. `@on_stop` and lifespans run in this time."""
+STATUS_S = 3.0
+"""Seconds in which a worker must answer the monitor."""
+
+
+@dataclass(slots=True)
+class _WorkerSlot:
+    """One worker number, and the process that has it now.
+
+    Attributes:
+        agents: The names of the agents, once a process has started them.
+        queries: The monitor's open queries, by id.
+    """
+
+    number: int
+    process: SupervisedProcess | None = None
+    agents: list[str] | None = None
+    restarts: int = 0
+    queries: dict[int, asyncio.Future[dict[str, Any]]] = field(
+        default_factory=dict[int, asyncio.Future[dict[str, Any]]]
+    )
+
+
+class WorkerPool:
+    """Runs the workers of one ``agentbus run --workers``.
+
+    Raises:
+        UsageError: The URL names a broker that processes cannot share.
+        ConfigurationError: The node's name contradicts the identity.
+    """
+
+    def __init__(self, arguments: Namespace) -> None:
+        url: str = arguments.url or ("" if arguments.identity else os.environ.get("AGENTBUS_URL", ""))
+        if url.startswith("memory:"):
+            raise UsageError("workers cannot share a memory:// broker. Use embedded:// or a nats:// URL")
+        _, name = whose(arguments.identity, arguments.realm, arguments.node_name)
+        self._arguments = arguments
+        self._node = check_name(name or f"node-{os.getpid()}-{secrets.token_hex(4)}", "node")
+        self._slots = [_WorkerSlot(number) for number in range(1, arguments.workers + 1)]
+        self._log = get_logger("agentbus.workers", realm=arguments.realm, node=self._node)
+        self._resources = AsyncExitStack()
+        self._listeners: dict[tuple[str, str, int], list[socket.socket]] = {}
+        self._monitors: dict[tuple[str, int], str] = {}
+        self._opening = asyncio.Lock()
+        self._ids = count()
+        self._reporter: _WorkerSlot | None = None
+        self._stopping = False
+        self._status = 0
+
+    async def run(self) -> int:
+        """Run until a signal arrives or all workers have finished, and return the exit status."""
+        await until_stopped(self._run(), "workers")
+        return self._status
+
+    async def _run(self) -> None:
+        async with self._resources:
+            if self._arguments.identity_file:
+                from agentbus.security._worker_identity import renewing
+
+                await self._resources.enter_async_context(renewing(self._arguments.identity_file, self._arguments.url))
+            tasks = [asyncio.create_task(self._keep_running(slot)) for slot in self._slots]
+            try:
+                for ended in asyncio.as_completed(tasks):
+                    if status := await ended:
+                        self._status = status
+                        break
+            finally:
+                self._stopping = True
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks)
+
+    async def _keep_running(self, slot: _WorkerSlot) -> int:
+        """Restart one worker until it has finished. Return the exit status for the command."""
+        loop, failures = asyncio.get_running_loop(), 0
+        while True:
+            began_s = loop.time()
+            try:
+                status = await self._run_once(slot)
+            except OSError as error:
+                self._log.error("worker cannot be started", worker=slot.number, why=str(error))
+                status = 1
+            if status == 0:
+                self._log.info("worker finished", worker=slot.number)
+                return 0
+            if slot.agents is None and 0 < status < 128:  # Other values stand for signals.
+                if self._reporter in (None, slot):
+                    return status
+                return 0  # Another worker is reporting the error, and its exit ends the command.
+            failures = 0 if loop.time() - began_s >= HEALTHY_S else failures
+            pause_s = backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S)
+            failures += 1
+            self._log.warning("worker died", worker=slot.number, status=status, restart_in_s=pause_s)
+            await asyncio.sleep(pause_s)
+            slot.restarts += 1
+
+    async def _run_once(self, slot: _WorkerSlot) -> int:
+        arguments = self._arguments
+        words = run_arguments(arguments, node_name=worker_name(self._node, slot.number), workers=None)
+        async with start_child("worker", words, stop_s=arguments.drain + STOP_S) as process:
+            slot.process = process
+            serving = asyncio.create_task(self._serve(slot, process))
+            try:
+                return await process.wait()
+            finally:
+                slot.process = None
+                serving.cancel()
+
+    # -- messages of workers -------------------------------------------------------------------------------------------
+
+    async def _serve(self, slot: _WorkerSlot, process: SupervisedProcess) -> None:
+        while (message := await process.receive()) is not None:
+            match message["kind"]:
+                case "started":
+                    self._started(slot, process, message["agents"])
+                case "failed":
+                    if slot.agents is None:
+                        self._reporter = self._reporter or slot
+                    process.reply(report=slot.agents is not None or self._reporter is slot)
+                case "listen":
+                    try:
+                        process.reply(self._listen(message["agent"], message["host"], message["port"]), error="")
+                    except (OSError, OverflowError) as error:
+                        process.reply(error=str(error))
+                case "monitor":
+                    try:
+                        process.reply(url=await self._monitor(message["host"], message["port"]), error="")
+                    except ConfigurationError as error:
+                        process.reply(error=str(error))
+                case _:
+                    if (query := slot.queries.get(message["id"])) is not None and not query.done():
+                        query.set_result(message)
+
+    def _started(self, slot: _WorkerSlot, process: SupervisedProcess, agents: list[str]) -> None:
+        first, slot.agents = slot.agents is None, agents
+        self._log.info("worker started", worker=slot.number, pid=process.pid)
+        if first and self._arguments.json and not self.not_ready:
+            record({"node": self._node, "realm": self._arguments.realm, "agents": agents, "workers": len(self._slots)})
+
+    def _listen(self, agent: str, host: str, port: int) -> list[socket.socket]:
+        """Return an agent's listening sockets. They stay open, so clients wait while a worker is restarted."""
+        if (agent, host, port) not in self._listeners:
+            sockets = self._listeners[agent, host, port] = open_listeners(host, port)
+            for each in sockets:
+                self._resources.enter_context(each)
+        return self._listeners[agent, host, port]
+
+    async def _monitor(self, host: str, port: int) -> str:
+        """Start the monitor's server unless it runs, and return its URL."""
+        from agentbus.monitoring._worker_metrics import pool_server
+
+        async with self._opening:
+            if (host, port) not in self._monitors:
+                server = await self._resources.enter_async_context(pool_server(self, host, port))
+                self._monitors[host, port] = server.url
+                self._log.info("monitor listening", metrics=f"{server.url}/metrics")
+            return self._monitors[host, port]
+
+    # -- for the monitor -----------------------------------------------------------------------------------------------
+
+    @property
+    def not_ready(self) -> str:
+        """Why the workers as a whole cannot take work, or an empty string."""
+        if self._stopping:
+            return "the workers are stopping"
+        return "the workers are starting" if any(slot.agents is None for slot in self._slots) else ""
+
+    @property
+    def restarts(self) -> list[int]:
+        """How often each worker was restarted."""
+        return [slot.restarts for slot in self._slots]
+
+    async def status_of(self, number: int, *, with_metrics: bool) -> dict[str, Any] | None:
+        """Return a worker's answer (see `WorkerMetrics.status`), or None if it does not answer in time."""
+        slot, key = self._slots[number - 1], next(self._ids)
+        if slot.process is None:
+            return None
+        slot.queries[key] = asyncio.get_running_loop().create_future()
+        slot.process.send(id=key, metrics=with_metrics)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STATUS_S):
+                    return await slot.queries[key]
+            return None
+        finally:
+            del slot.queries[key]

@@ -1,0 +1,123 @@
+"""The monitor of ``agentbus run --workers``. Each worker collects its metrics, and the parent serves all of them.
+
+The series of each worker get the label ``worker``. A sum would fall when one worker is restarted, and Prometheus would
+then report a burst.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Any, Protocol
+
+from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, REGISTRY, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+
+from .._web import WebServer
+from ..runtime._agent_runner import AgentRunner
+from ..runtime._node import Node
+from ..runtime._node_state import NodeExtension
+from ._monitor import monitor_server
+from ._prometheus import NodeCollector
+
+Status = dict[str, Any]
+
+
+class WorkerMetrics(NodeExtension):
+    """Takes the place of `Monitor` in a worker."""
+
+    _node: Node | None = None
+
+    async def attach(self, node: Node) -> None:
+        self._node, self._collector = node, NodeCollector(node)
+
+    async def detach(self) -> None:
+        self._node = None
+
+    def agent_running(self, cell: AgentRunner) -> None:
+        self._collector.time_handlers(cell)
+
+    def agent_removed(self, cell: AgentRunner) -> None:
+        self._collector.retire(cell)
+
+    def status(self, *, with_metrics: bool) -> Status:
+        """Return why the worker is not ready, and its metric families, as JSON data."""
+        if self._node is None:
+            return {"not_ready": "the node is not running", "families": []}
+        families = (*self._collector.collect(), *REGISTRY.collect()) if with_metrics else ()
+        return {
+            "not_ready": self._node.not_ready,
+            "families": [
+                (each.name, each.documentation, each.type, [sample[:3] for sample in each.samples]) for each in families
+            ],
+        }
+
+
+class MonitoredWorkers(Protocol):
+    """What the monitor needs from the parent of the workers."""
+
+    @property
+    def not_ready(self) -> str:
+        """Why the workers as a whole cannot take work, or an empty string."""
+        ...
+
+    @property
+    def restarts(self) -> list[int]:
+        """How often each worker was restarted."""
+        ...
+
+    async def status_of(self, number: int, *, with_metrics: bool) -> Status | None:
+        """Return the result of a worker's `WorkerMetrics.status`, or None if the worker does not answer."""
+        ...
+
+
+class _PoolCollector:
+    """Merges the answers of the workers, in the order of their numbers."""
+
+    def __init__(self, statuses: Sequence[Status | None], restarts: Sequence[int]) -> None:
+        self._statuses, self._restarts = statuses, restarts
+
+    def collect(self) -> Iterator[Metric]:
+        up = GaugeMetricFamily("agentbus_worker_up", "Whether the worker process answers.", labels=["worker"])
+        restarts = CounterMetricFamily("agentbus_worker_restarts", "Restarts of the worker process.", labels=["worker"])
+        families: dict[str, Metric] = {}
+        for index, status in enumerate(self._statuses):
+            worker = str(index + 1)
+            up.add_metric([worker], status is not None)
+            restarts.add_metric([worker], self._restarts[index])
+            for name, text, kind, samples in status["families"] if status else ():
+                family = families.setdefault(name, Metric(name, text, kind))
+                for sample, labels, value in samples:
+                    renamed = {"exported_worker" if key == "worker" else key: label for key, label in labels.items()}
+                    family.add_sample(sample, {**renamed, "worker": worker}, value)
+        yield from (up, restarts, *families.values())
+
+
+def pool_server(workers: MonitoredWorkers, host: str, port: int) -> WebServer:
+    """Create the server for the routes of `Monitor`. After the start, one ready worker is enough for ``/readyz``."""
+
+    def ask(*, with_metrics: bool) -> list[asyncio.Task[Status | None]]:
+        numbers = range(1, len(workers.restarts) + 1)
+        return [asyncio.create_task(workers.status_of(number, with_metrics=with_metrics)) for number in numbers]
+
+    async def metrics(_: Request) -> Response:
+        statuses = await asyncio.gather(*ask(with_metrics=True))
+        body = generate_latest(_PoolCollector(statuses, workers.restarts))
+        return Response(body, media_type=CONTENT_TYPE_PLAIN_0_0_4)
+
+    async def readiness(_: Request) -> Response:
+        if reason := workers.not_ready:
+            return PlainTextResponse(f"{reason}\n", 503)
+        queries, reason = ask(with_metrics=False), "no worker answers"
+        try:
+            for query in asyncio.as_completed(queries):
+                if (status := await query) is not None and not (reason := status["not_ready"]):
+                    break
+        finally:
+            for each in queries:
+                each.cancel()
+        return PlainTextResponse(f"{reason or 'ok'}\n", 503 if reason else 200)
+
+    return monitor_server(host, port, metrics, readiness)

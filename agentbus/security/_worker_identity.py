@@ -1,0 +1,102 @@
+"""One identity for all worker processes. The parent renews the identity file, and the workers read it.
+
+The parent connects only while a renewal is due. A node receives all replies to its identity's name, so a parent that
+stayed connected would receive a copy of each reply to a worker.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Self
+
+from .._backoff import backoff_s
+from ..agents._request_and_gather import Speaker
+from ..errors import AgentBusError
+from ..observability._loggers import get_logger
+from ..runtime._node import Node
+from ._credentials import Credentials
+from ._enrolment_renewal import COME_BACK_S, RenewalConfig
+from ._node_credential_rotation import Identity
+
+POLL_S = 0.25
+"""Seconds between two checks for new credentials."""
+
+
+class WorkerIdentity(Identity):
+    """An identity that adopts the credentials in its file, and never renews or writes them."""
+
+    _polling: asyncio.Task[None] | None = None
+
+    @classmethod
+    def follow(cls, path: Path | str) -> Self:
+        """Load an identity file. Raises as `Identity.load`."""
+        return cls(Credentials.load(path), path=Path(path))
+
+    def begin(self, speaker: Speaker) -> None:
+        super().begin(speaker)
+        self._polling = asyncio.create_task(self._poll(), name=f"{self.node}: identity file")
+
+    async def end(self) -> None:
+        task, self._polling = self._polling, None
+        while task is not None and not task.done():
+            task.cancel()  # Repeated for the same reason as in `Renewal.end`.
+            await asyncio.wait([task], timeout=0.05)
+        await super().end()
+
+    def _keep(self, credentials: Credentials) -> None:
+        self._go_on(credentials)
+
+    async def _poll(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            if (found := self.found()) is not None:
+                try:
+                    await self.take(found)
+                except AgentBusError as error:
+                    log = get_logger("agentbus.identity", node=self.node)
+                    log.warning("the credentials in the identity file were not accepted", why=str(error))
+
+
+@asynccontextmanager
+async def renewing(path: Path | str, url: str | None) -> AsyncGenerator[None]:
+    """Keep an identity file renewed during the block. An expired identity is renewed before the block starts.
+
+    Raises:
+        Unauthorized, NotConnected: The identity has expired, and could not be renewed.
+    """
+    identity = Identity.load(path)
+    if identity.credentials.enrolled.expires_s <= time.time():
+        async with Node(url, identity=identity):  # Connecting renews the identity.
+            pass
+    task = asyncio.create_task(_renew_for_ever(path, url), name=f"{identity.node}: renewal for workers")
+    try:
+        yield
+    finally:
+        while not task.done():
+            task.cancel()
+            await asyncio.wait([task], timeout=1.0)
+
+
+async def _renew_for_ever(path: Path | str, url: str | None) -> None:
+    config, failures = RenewalConfig(), 0
+    while True:
+        try:
+            held = Credentials.load(path)
+            issued_s, expires_s = held.enrolled.issued_s, held.enrolled.expires_s
+            left_s = issued_s + (expires_s - issued_s) * (config.at - config.jitter) - time.time()
+            if left_s > 0:
+                await asyncio.sleep(min(left_s, COME_BACK_S))  # Another program may replace the file meanwhile.
+                continue
+            identity = Identity.load(path)
+            async with Node(url, identity=identity):  # The node's own renewal task does the work.
+                while identity.credentials.enrolment == held.enrolment:  # noqa: ASYNC110
+                    await asyncio.sleep(POLL_S)
+            failures = 0
+        except AgentBusError as error:
+            get_logger("agentbus.identity").warning("identity not renewed", why=str(error), error=type(error).__name__)
+            await asyncio.sleep(backoff_s(failures, config.retry_s, COME_BACK_S / 6))
+            failures += 1
