@@ -1,0 +1,49 @@
+"""Connects each signal in the town to the agent of its crossing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from agentbus import AgentBusError, Node
+from agentbus.testing import Simulation
+
+from .crossing import Crossing, Phase, Readings, Signal
+from .town import CROSSINGS, Town
+
+
+def control(town: Town, failed_agents: Collection[str] = (), failed_sensors: Collection[str] = ()) -> None:
+    """Run the town under max-pressure control. The failures happen when a third of the vehicles have set out."""
+    signals = {name: Signal(town.fixed_plan(name)) for name in CROSSINGS}
+    failure_s = town.seconds // 3
+
+    def read_sensors(name: str) -> Readings | None:
+        if name in failed_sensors and town.now >= failure_s:
+            return None
+        signal, phases = signals[name], list[Phase]()
+        for number, (lights, _) in enumerate(signal.plan):
+            incoming, outgoing = town.count(name, lights)
+            phases.append(Phase(incoming=incoming, outgoing=outgoing, red_s=signal.red_s(number, town.now)))
+        return Readings(phases=phases, green=signal.green)
+
+    async def choose(roadside: Node, name: str) -> int:
+        """Ask the agent. Without readings or without a reply, the signal follows its fixed plan."""
+        if (readings := read_sensors(name)) is not None:
+            with suppress(AgentBusError):
+                return (await roadside.request(Crossing.choose, readings, to=name, timeout_s=0.1)).phase
+        return signals[name].fixed_choice(town.now)
+
+    async def scenario(sim: Simulation) -> None:
+        for name in CROSSINGS:
+            await sim.node(name, agents={name: Crossing()})
+        roadside = await sim.node("roadside")
+        while town.step():
+            if town.now == failure_s:
+                for name in sorted(set(failed_agents)):
+                    sim.crash(name)
+            for name, signal in signals.items():
+                if signal.may_change(town.now):
+                    signal.change(await choose(roadside, name), town.now)
+                town.show(name, signal.lights(town.now))
+
+    Simulation().run(scenario)

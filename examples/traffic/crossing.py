@@ -1,0 +1,81 @@
+"""The agent of a crossing chooses a phase, and the signal changes to that phase safely.
+
+The rule is from P. Varaiya, "Max pressure control of a network of signalized intersections" (2013).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from agentbus import Agent, Context, Message, rpc
+
+YELLOW_S = 3
+MIN_GREEN_S = 8
+OVERDUE_S = 100
+"""A phase that has been red for this long is next, so that no direction stays red for more than 120 s."""
+
+
+class Phase(Message, package="examples.traffic"):
+    """The vehicles before and behind the crossing, summed over the movements that are green in this phase."""
+
+    incoming: int
+    outgoing: int
+    red_s: int
+
+
+class Readings(Message, package="examples.traffic"):
+    phases: list[Phase]
+    green: int
+
+
+class Choice(Message, package="examples.traffic"):
+    phase: int
+
+
+class Crossing(Agent):
+    """Gives green to the phase with the most vehicles before the crossing and the fewest behind it."""
+
+    @rpc(Readings, Choice)
+    async def choose(self, readings: Readings, ctx: Context) -> Choice:
+        def priority(number: int) -> tuple[int, int, bool]:
+            phase = readings.phases[number]
+            overdue_s = phase.red_s if phase.red_s >= OVERDUE_S else 0
+            return overdue_s, phase.incoming - phase.outgoing, number == readings.green
+
+        return Choice(phase=max(range(len(readings.phases)), key=priority))
+
+
+class Signal:
+    """The controller at the roadside. It adds yellow to every change, and knows the fixed plan.
+
+    Args:
+        plan: the lights and the seconds of each green phase. The lights have SUMO's letter for each movement.
+    """
+
+    def __init__(self, plan: Sequence[tuple[str, float]]) -> None:
+        self.plan = plan
+        self.green = self.previous = 0
+        self.green_from = 0
+        self.red_from = [0] * len(plan)
+
+    def may_change(self, now: int) -> bool:
+        return now - self.green_from >= MIN_GREEN_S
+
+    def red_s(self, phase: int, now: int) -> int:
+        return 0 if phase == self.green else now - self.red_from[phase]
+
+    def fixed_choice(self, now: int) -> int:
+        """Return the phase that the fixed plan chooses."""
+        over = now - self.green_from >= self.plan[self.green][1]
+        return (self.green + 1) % len(self.plan) if over else self.green
+
+    def change(self, phase: int, now: int) -> None:
+        if phase != self.green:
+            self.previous, self.green = self.green, phase
+            self.green_from = self.red_from[self.previous] = now + YELLOW_S
+
+    def lights(self, now: int) -> str:
+        before, after = self.plan[self.previous][0], self.plan[self.green][0]
+        if now >= self.green_from:
+            return after
+        return "".join("y" if old in "Gg" and new == "r" else old for old, new in zip(before, after, strict=True))

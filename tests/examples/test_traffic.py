@@ -1,0 +1,46 @@
+"""The parts of the traffic example that need no SUMO. tests/interop/check_traffic.py tests the rest."""
+
+import sys
+
+import pytest
+
+from agentbus import Node
+from examples.traffic.__main__ import main
+from examples.traffic.crossing import Crossing, Phase, Readings, Signal
+from examples.traffic.town import Outcome
+
+
+@pytest.mark.parametrize(
+    ("incoming", "outgoing", "red_s", "chosen"),
+    [(6, 0, 10, 0), (6, 3, 10, 1), (5, 0, 10, 1), (1, 9, 100, 0)],
+    ids=["higher pressure", "full road behind", "tie", "overdue"],
+)
+async def test_a_crossing_chooses_by_pressure_unless_a_phase_is_overdue(incoming, outgoing, red_s, chosen, url):
+    phases = [Phase(incoming=incoming, outgoing=outgoing, red_s=red_s), Phase(incoming=5, outgoing=0, red_s=0)]
+    async with Node(url, agents=[Crossing()]) as node:
+        assert (await node.request(Crossing.choose, Readings(phases=phases, green=1), timeout_s=60)).phase == chosen
+
+
+def test_the_fixed_plan_has_three_seconds_of_yellow():
+    signal, lights = Signal([("Gr", 10), ("rG", 9)]), []
+    for now in range(26):
+        signal.change(signal.fixed_choice(now), now)
+        lights.append(signal.lights(now))
+    assert lights == ["Gr"] * 10 + ["yr"] * 3 + ["rG"] * 9 + ["ry"] * 3 + ["Gr"]
+
+
+def test_an_outcome_shows_long_red_and_missing_yellow():
+    outcome = Outcome(0.0, 0, [], {"A0": ["Gr", "yr", "rG", "rr", "rr"]})
+    assert (outcome.longest_red_s(), outcome.shortest_yellow_s()) == (3, 0)
+
+
+def test_the_error_for_missing_sumo_names_the_extra(monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "libsumo", None)
+    assert main([]) == 1
+    assert "extra 'traffic'" in capsys.readouterr().err
+
+
+def test_an_unknown_crossing_is_refused_with_the_valid_names(capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(["--fail", "E9"])
+    assert "D3" in capsys.readouterr().err
