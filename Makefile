@@ -11,8 +11,10 @@ PROGRAMS := .venv-programs
 BROWSER_TOOLS := .venv-browser
 PROMETHEUS := .venv-prometheus
 GATEWAY_SUITES := .venv-gateways
+TRAFFIC := .venv-traffic
 LAST_RELEASE := 423dd8fd
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
+TRAFFIC_PACKAGES := eclipse-sumo==1.29.0 libsumo==1.28.0 sumo-data==1.29.0 sumolib==1.28.0 traci==1.28.0
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
 INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
 WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
@@ -31,7 +33,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub wasi gateways prometheus browser check bench proto reference docs site site-search format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub wasi gateways prometheus browser traffic check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -88,7 +90,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub wasi gateways browser prometheus  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients torch llama hub wasi gateways browser prometheus traffic  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
@@ -118,6 +120,13 @@ browser: $(BROWSER_TOOLS)/.ready  ## the dashboard in Chromium, checked by axe-c
 
 prometheus: $(READY) $(PROMETHEUS)/.ready  ## the metrics, alert rules and Grafana queries with Prometheus and promtool
 	PATH="$(CURDIR)/$(PROMETHEUS)/usr/bin:$$PATH" $(BIN)/python -m pytest tests/interop/check_prometheus.py $(ARGS)
+
+traffic: $(READY) $(TRAFFIC)/.ready  ## the traffic example with SUMO (740 MB)
+	PYTHONPATH=$(CURDIR)/$(TRAFFIC) $(BIN)/python -m pytest tests/interop/check_traffic.py $(ARGS)
+
+$(TRAFFIC)/.ready: | $(READY)
+	$(BIN)/python -m pip install --quiet --upgrade --target $(TRAFFIC) $(TRAFFIC_PACKAGES)
+	@touch $@
 
 # Debian's package is unpacked, not installed, so that no service starts.
 $(PROMETHEUS)/.ready:
@@ -184,4 +193,4 @@ $(PEERS)/.ready: pyproject.toml
 	@touch $@
 
 clean:
-	rm -rf $(VENV) $(GATEWAY_SUITES) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients
+	rm -rf $(VENV) $(TRAFFIC) $(GATEWAY_SUITES) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

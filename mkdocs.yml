@@ -97,6 +97,10 @@ nav:
       - examples/energy/README.md
       - examples/banks/README.md
       - examples/hospitals/README.md
+      - examples/rescue/README.md
+      - examples/deliveries/README.md
+      - examples/traffic/README.md
+      - examples/blocklist/README.md
   - Operations:
       - deployment.md
       - configuration.md
