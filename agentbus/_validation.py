@@ -6,7 +6,9 @@ instead.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import inspect
+import sys
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from enum import Enum
 from operator import index
@@ -197,3 +199,15 @@ def _instead(given: object, wanted: str) -> str:
         if hasattr(given, method):
             return f"use {wanted}, such as the result of its .{method}()"
     return f"use {wanted}"
+
+
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Return the signature of a user's function, whose annotations may use names that are not defined yet.
+
+    Python 3.14 allows such names without quotes, and `inspect.signature` would raise `NameError` for them.
+    """
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function)

@@ -28,6 +28,7 @@ from typing import Any, Literal, NamedTuple, Protocol, TypeVar, cast
 from google.protobuf.message import Message
 
 from .. import _upward as upward
+from .._validation import signature_of
 from ..bidding._contract_net import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
 from ..limits import Rate
@@ -255,9 +256,9 @@ class Policy(Rpc[Q, R]):
         if name.startswith("__"):
             raise DefinitionError(f"@{spec.name}.cost at {name}: Python mangles this name. Use one underscore.")
         try:
-            inspect.signature(function).bind(*range(1 if isinstance(cast("object", function), staticmethod) else 2))
+            signature_of(function).bind(*range(1 if isinstance(cast("object", function), staticmethod) else 2))
         except TypeError:
-            takes = ", ".join(inspect.signature(function).parameters)
+            takes = ", ".join(signature_of(function).parameters)
             raise DefinitionError(
                 f"@{spec.name}.cost at {name}: takes ({takes}): write `def name(self, job) -> float | None`"
             ) from None

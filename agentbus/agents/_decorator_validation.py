@@ -10,7 +10,7 @@ from typing import Any, TypeVar, cast
 from google.protobuf.message import Message
 
 from .._subjects import check_name
-from .._validation import is_time
+from .._validation import is_time, signature_of
 from ..approvals import TWO_OF, names_of, two_of
 from ..errors import DefinitionError, SubjectError
 from ..messaging._serialization import instead, is_message_type
@@ -27,7 +27,7 @@ def written(example: str) -> Callable[[F], F]:
         @wraps(decorator)
         def checked(*arguments: Any, **named: Any) -> Any:
             try:
-                inspect.signature(decorator).bind(*arguments, **named)
+                signature_of(decorator).bind(*arguments, **named)
             except TypeError as error:
                 raise DefinitionError(f"@{decorator.__name__}: {error}: write {example}") from None
             return decorator(*arguments, **named)
@@ -57,7 +57,7 @@ def check_method(function: Any, decorator: str, arguments: int, write: str) -> s
         if decorator in ("on_start", "on_stop") and generates:
             raise DefinitionError(f"@{decorator} at {name}: it has a `yield`: write @lifespan in place of @{decorator}")
         raise DefinitionError(f"@{decorator} at {name}: not a coroutine: write `{write}`")
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     try:
         signature.bind(*range(arguments + 1))
     except TypeError:

@@ -11,6 +11,7 @@ import inspect
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, TypeVar, cast
 
+from .._validation import signature_of
 from ..errors import DefinitionError
 from ..faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
 from ._fault_knowledge import Known
@@ -59,10 +60,10 @@ def _check_rule(function: Any) -> None:
             f"@on_fault at {name}: a rule must not be async, because only the effector does I/O; {write}"
         )
     try:
-        inspect.signature(function).bind(None, None, None)
+        signature_of(function).bind(None, None, None)
     except TypeError:
         raise DefinitionError(
-            f"@on_fault at {name}: takes ({', '.join(inspect.signature(function).parameters)}): {write}"
+            f"@on_fault at {name}: takes ({', '.join(signature_of(function).parameters)}): {write}"
         ) from None
     if hasattr(function, _MARK):
         raise DefinitionError(f"@on_fault at {name}: marked twice: write @on_fault('one', 'other')")

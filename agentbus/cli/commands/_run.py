@@ -23,6 +23,7 @@ from functools import partial
 from typing import Any
 
 from agentbus._subjects import check_name
+from agentbus._validation import signature_of
 from agentbus.agents._agent import Agent, default_name_of
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
 from agentbus.observability._log_setup import configure as configure_logs
@@ -290,7 +291,7 @@ def _parameters(target: type[Agent] | Agent) -> dict[str, inspect.Parameter]:
     kind = target if isinstance(target, type) else type(target)
     if kind.__init__ is object.__init__:
         return {}
-    listed = list(inspect.signature(kind.__init__).parameters.values())[1:]
+    listed = list(signature_of(kind.__init__).parameters.values())[1:]
     return {p.name: p for p in listed if p.kind is not p.VAR_POSITIONAL}
 
 

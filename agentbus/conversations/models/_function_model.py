@@ -24,7 +24,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, M
 from contextlib import aclosing, suppress
 from typing import Any, TypeAlias, cast
 
-from ..._validation import shown
+from ..._validation import shown, signature_of
 from ...errors import ConfigurationError, DefinitionError
 from .._chat_types import DEFAULTS, AnswerPiece, Call, Options, Said, ToolDefinition, Usage
 from ._openai_chat_format import Form, call_of, messages_of, tools_of
@@ -61,7 +61,7 @@ def check(function: Function) -> None:
     """Raises `DefinitionError` unless the function takes ``messages`` and ``tools``."""
     with suppress(ValueError):  # built-in functions have no signature
         try:
-            inspect.signature(function).bind([], [])
+            signature_of(function).bind([], [])
         except TypeError as error:
             name = name_of(function)
             raise DefinitionError(f"{name}: {error}. Write `async def {name}(messages, tools)`") from None

@@ -9,7 +9,7 @@ import inspect
 import json
 from collections.abc import Callable, Mapping
 from types import SimpleNamespace, UnionType
-from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, ForwardRef, Union, cast, get_args, get_origin, get_type_hints
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
@@ -28,6 +28,7 @@ from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core import CoreSchema, core_schema
 
+from ..._validation import signature_of
 from ...agents._handler_context import Context
 from ...errors import DefinitionError, said
 from ...messaging._serialization import clip, is_message_type
@@ -95,7 +96,7 @@ class Arguments:
         self.defaults: dict[str, Any] = {}
         fields: dict[str, Any] = {}
         self._names: dict[str, str] = {}  # field name to argument name, because pydantic refuses some names
-        parameters = list(inspect.signature(function).parameters.values())[1 if method else 0 :]
+        parameters = list(signature_of(function).parameters.values())[1 if method else 0 :]
         for parameter in parameters:
             kind = self._kind(function, parameter, names or {})
             if kind is Context:
@@ -117,6 +118,7 @@ class Arguments:
     def _kind(self, function: Callable[..., Any], parameter: inspect.Parameter, names: Mapping[str, Any]) -> Any:
         """The annotation of a parameter, resolved."""
         name, given = parameter.name, parameter.annotation
+        given = given.__forward_arg__ if isinstance(given, ForwardRef) else given
         if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
             raise self._wrong(
                 f"{parameter} is not supported, because a model passes each argument by name. Write, for example, "

@@ -15,6 +15,7 @@ from contextvars import ContextVar
 from functools import wraps
 from typing import Any, TypeAlias
 
+from ..._validation import signature_of
 from ._tool_spec import ToolSpec
 
 Gate: TypeAlias = Callable[[ToolSpec, Mapping[str, Any], bool], "Future[str | None]"]
@@ -41,7 +42,7 @@ def is_async(function: Callable[..., Any]) -> bool:
 
 def gated(function: Callable[..., Any], tool: ToolSpec, *, method: bool) -> Callable[..., Any]:
     """Return a function with the same signature that asks the gate before it calls `function`."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     hidden = {tool.arguments.context, *list(signature.parameters)[: int(method)]}
 
     def ask(args: tuple[Any, ...], kwargs: dict[str, Any], *, blocks: bool) -> Future[str | None] | None:

@@ -71,6 +71,7 @@ class Enroller(Agent):
         clock: Returns seconds since 1970.
     """
 
+    __agentbus_singleton__ = "each copy would enforce the admission limits separately"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
