@@ -2,18 +2,24 @@
 
 There are four: the event log (``{realm}.log.>``), the dead letters (``{realm}.dead.>``), the record of seen events and
 attempts (``{realm}.seen.>``), and the payloads of events above the broker's limit (``{realm}.content.>``). Each stream
-is named after the realm, and is created when it is first needed.
+is named after the realm, and is created when it is first needed. In a realm with sites, the log and the content stream
+copy from outboxes, which `_site_streams` describes.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 from .._subjects import Subjects
+from ..errors import StorageFailed
+from ..observability._loggers import get_logger
 from ..transports._interface import Inspecting, Transport
 from ..transports._stream_specs import FOREVER, StreamLimits, StreamSpec, default
+from ._site_placement import Placement, locate, outbox_name
+from ._site_streams import content_outbox_name, content_pair, ensure_pair, keep_returned_letters_local, log_pair
 
 DEAD_REASON = "Agentbus-Dead-Reason"
 DEAD_BEHAVIOR = "Agentbus-Dead-Behavior"
@@ -107,7 +113,8 @@ class DurableStreams:
 
     Attributes:
         log, dead, seen, content: The names of the streams.
-        when_ready: Called once, when the log and the dead-letter stream exist.
+        place: The hub or site of this node, once the log exists. It is None in a realm without sites.
+        when_ready: Called when this node has created or found the log and the dead-letter stream.
     """
 
     def __init__(self, transport: Transport, subjects: Subjects, limits: StreamLimits) -> None:
@@ -119,7 +126,8 @@ class DurableStreams:
         self._lock = asyncio.Lock()
         self._ready = False
         self._seen_ready = self._content_ready = False
-        self._dropped = (0, 0.0)  # the log's oldest event when content was last dropped, and the margin
+        self._dropped: dict[str, tuple[int, float]] = {}  # a log's oldest event at the last drop, and the margin
+        self.place: Placement | None = None
         self.content = content_spec(subjects.realm, limits).name
         self.log, self.dead = (spec.name for spec in self._specs)
         self.seen = self._seen.name
@@ -136,11 +144,44 @@ class DurableStreams:
             return
         async with self._lock:
             if not self._ready:
-                for spec in self._specs:
-                    await self._transport.ensure_stream(spec)
-                self._ready = True
-                if self.when_ready is not None:
-                    self.when_ready()
+                await self._create(await locate(self._transport, self._realm))
+
+    async def refresh(self) -> None:
+        """Adapt to a hub that has got sites, or other sites, since this node started. Raises as `ensure` does."""
+        place = await locate(self._transport, self._realm, refresh=True)
+        if place != self.place:
+            async with self._lock:
+                await self._create(place)
+
+    async def _create(self, place: Placement | None) -> None:
+        log, dead = self._specs
+        if place is None:
+            await self._transport.ensure_stream(log)
+        else:
+            keep_returned_letters_local(self._transport, self._realm)
+            if await ensure_pair(self._transport, *log_pair(self._realm, place, log)) and not place.at_hub:
+                get_logger("agentbus", realm=self._realm).error(
+                    "this site's log has events that were stored without an outbox, and the hub will not receive them",
+                    site=place.domain,
+                    remedy="update all nodes of the site, and publish those events again",
+                )
+            with suppress(StorageFailed):  # without room, only large events fail
+                await self._create_content(place)
+        await self._transport.ensure_stream(dead)
+        self.place, self._ready = place, True
+        if self.when_ready is not None:
+            self.when_ready()
+
+    def stored_at(self, subject: str) -> tuple[str, str]:
+        """Return the stream and the subject under which this place has stored a part of a returned dead letter."""
+        if self.place is None:
+            return self.log, subject
+        return outbox_name(self._realm), f"{self._realm}.local.{subject.removeprefix(f'{self._realm}.log.')}"
+
+    @property
+    def content_written(self) -> str:
+        """The stream that captures the payloads that this node stores."""
+        return self.content if self.place is None else content_outbox_name(self._realm)
 
     async def ensure_seen(self) -> None:
         """Like `ensure`, for the stream of seen events."""
@@ -158,11 +199,18 @@ class DurableStreams:
         await self.ensure()
         async with self._lock:
             if not self._content_ready:
-                log_age_s = None
-                if isinstance(self._transport, Inspecting):
-                    log_age_s = (await self._transport.stream_state(self.log)).limits.max_age_s
-                await self._transport.ensure_stream(content_spec(self._realm, self._limits, log_age_s))
-                self._content_ready = True
+                await self._create_content(self.place)
+
+    async def _create_content(self, place: Placement | None) -> None:
+        log_age_s = None
+        if isinstance(self._transport, Inspecting):
+            log_age_s = (await self._transport.stream_state(self.log)).limits.max_age_s
+        spec = content_spec(self._realm, self._limits, log_age_s)
+        if place is None:
+            await self._transport.ensure_stream(spec)
+        else:
+            await ensure_pair(self._transport, *content_pair(self._realm, place, spec))
+        self._content_ready = True
 
     async def drop_content(self, margin_s: float = CONTENT_MARGIN_S) -> int:
         """Remove the payloads of events that the log has dropped, and return the number of removed messages.
@@ -175,12 +223,21 @@ class DurableStreams:
         """
         if not self._content_ready:
             return 0
-        oldest = await self._transport.after(self.log, f"{self._realm}.log.>", 0)
-        if oldest is None or self._dropped == (oldest.sequence, margin_s):  # a scan downloads pieces of payloads
+        count = await self._drop(self.log, self.content, margin_s)
+        if self.place is not None:
+            count += await self._drop(outbox_name(self._realm), self.content_written, margin_s)
+        return count
+
+    async def _drop(self, log: str, content: str, margin_s: float) -> int:
+        oldest = await self._transport.after(log, f"{self._realm}.>", 0)
+        if oldest is None or self._dropped.get(log) == (
+            oldest.sequence,
+            margin_s,
+        ):  # a scan downloads pieces of payloads
             return 0
         pattern, before, number = f"{self._realm}.content.>", oldest.time_s - margin_s, 0
-        while (message := await self._transport.after(self.content, pattern, number)) and message.time_s < before:
+        while (message := await self._transport.after(content, pattern, number)) and message.time_s < before:
             number = message.sequence
-        count = await self._transport.purge(self.content, pattern, before=number + 1) if number else 0
-        self._dropped = oldest.sequence, margin_s
+        count = await self._transport.purge(content, pattern, before=number + 1) if number else 0
+        self._dropped[log] = oldest.sequence, margin_s
         return count

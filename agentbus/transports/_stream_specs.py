@@ -74,6 +74,25 @@ class StreamLimits:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StreamSource:
+    """Another stream from which nats-server copies messages.
+
+    Attributes:
+        name: The name of that stream.
+        domain: Its JetStream domain, if that is another one.
+        deliver: The prefix of the subjects on which the messages of another domain arrive.
+        filter: The pattern of the subjects to copy. By default, all are copied.
+        rename: The pattern to which the subjects that match `filter` are changed.
+    """
+
+    name: str
+    domain: str = ""
+    deliver: str = ""
+    filter: str = ""
+    rename: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StreamSpec:
     """The settings of a stream, which holds the messages that `store` sends to its subjects.
 
@@ -92,6 +111,13 @@ class StreamSpec:
             stream keeps any existing limit that is higher.
         revision: The revision of agentbus's settings for this stream, which is stored with the stream.
         revised: Limits that are applied once to a stream of a lower revision, even if its limits were customized.
+        sources, mirror: The streams whose messages nats-server copies into this stream. This attribute and the
+            following ones serve realms with sites, and ``memory://`` ignores them.
+        rename: A pattern of subjects, and the pattern under which their messages are stored.
+        metadata: Strings that are stored with the stream.
+        first_sequence: The sequence number at which a new stream starts, or 0 for the usual start at 1.
+        exact: Whether `sources` and `metadata` replace those of an existing stream. By default, they only apply where
+            the stream has none.
     """
 
     name: str
@@ -105,6 +131,12 @@ class StreamSpec:
     shrink: bool = True
     revision: int = 0
     revised: Mapping[str, float] = field(default_factory=dict[str, float])
+    sources: tuple[StreamSource, ...] = ()
+    mirror: StreamSource | None = None
+    rename: tuple[str, str] | None = None
+    metadata: Mapping[str, str] = field(default_factory=dict[str, str])
+    first_sequence: int = 0
+    exact: bool = False
 
     def beside(self, there: StreamSpec) -> StreamSpec:
         """Return the settings to request for an existing stream whose current settings are `there`."""
@@ -124,17 +156,18 @@ class StreamSpec:
         asked = self.beside(there)
         pairs = [(name, getattr(self.limits, name), getattr(asked.limits, name)) for name in _LIMITS]
         pairs.append(("per_subject", self.per_subject, asked.per_subject))
-        return [f"{name}={its}, not {mine}" for name, mine, its in pairs if mine != its and not _is_default(mine)]
+        return [f"{name}={its}, not {mine}" for name, mine, its in pairs if mine != its and not is_default(mine)]
 
     def _asked(self, name: str, mine: float, its: float) -> Any:
-        if _is_default(mine):
+        if is_default(mine):
             return its
         if self.shrink or name == "duplicate_window_s":
             return mine
         return _UNLIMITED[name] if _UNLIMITED.get(name) in (mine, its) else max(mine, its)
 
 
-def _is_default(value: float) -> bool:
+def is_default(value: float) -> bool:
+    """Return whether `default` has marked a value."""
     return isinstance(value, _DefaultInt | _DefaultFloat)
 
 

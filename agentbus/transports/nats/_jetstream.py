@@ -18,7 +18,7 @@ from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
-from .._stream_specs import DetailedPosition
+from .._stream_specs import DetailedPosition, StreamSource
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 
@@ -66,16 +66,30 @@ class FullError(ApiError, StorageFull):
 
 
 class JetStream:
-    """Manages streams and calls the JetStream API over one transport."""
+    """Manages streams and calls the JetStream API over one transport.
 
-    __slots__ = ("_bursts", "_made", "_making", "inbox", "wire")
+    Attributes:
+        routes: The replacements for prefixes of subjects, for example to address another domain.
+        hint: A sentence that explains why another domain may not answer.
+    """
 
-    def __init__(self, wire: JetStreamTransport) -> None:
+    __slots__ = ("_bursts", "_made", "_making", "hint", "inbox", "routes", "wire")
+
+    def __init__(self, wire: JetStreamTransport, inbox: ApiInbox | None = None) -> None:
         self.wire = wire
+        self.routes: dict[str, str] = {}
+        self.hint = ""
         self._made: dict[str, StreamSpec] = {}
         self._making: set[str] = set()  # the streams that a publisher is currently recreating
-        self.inbox = ApiInbox(wire)
+        self.inbox = inbox or ApiInbox(wire)
         self._bursts: dict[str, BatchPublisher] = {}
+
+    def routed(self, subject: str) -> str:
+        """Return the subject to which a message for `subject` must be sent."""
+        for prefix, replacement in self.routes.items():
+            if subject.startswith(prefix):
+                return replacement + subject.removeprefix(prefix)
+        return subject
 
     def bursts_to(self, subject: str) -> BatchPublisher | None:
         """Return the batch publisher for a subject, or None if its stream is unknown or does not allow batching."""
@@ -105,7 +119,8 @@ class JetStream:
 
     async def ensure_stream(self, spec: StreamSpec, timeout_s: float) -> None:
         """See `Transport.ensure_stream`. If the stream disappears, the next operation that needs it recreates it."""
-        await self._ensure(spec, timeout_s)
+        if self.wire.makes_streams:
+            await self._ensure(spec, timeout_s)
         for subject in spec.subjects if spec.bursts else ():
             if subject.endswith(".>") and subject[:-1] not in self._bursts:
                 self._bursts[subject[:-1]] = BatchPublisher(self.wire)
@@ -116,6 +131,10 @@ class JetStream:
         what = f"stream {spec.name!r} could not be created"
         settings = _settings(spec)
         wanted = {"name": spec.name, "subjects": list(spec.subjects), **_fixed(), **settings}
+        if spec.first_sequence:
+            wanted["first_seq"] = spec.first_sequence
+        if spec.mirror is not None:
+            wanted["mirror"] = _source(spec.mirror)
 
         # Step 1: create the stream. This also succeeds if it exists with equal settings. If there is no room for
         # another stream of that size, the server refuses even though the stream exists.
@@ -147,14 +166,7 @@ class JetStream:
     async def state(self, stream: str, deadline: float) -> StreamState:
         """See `Inspecting.stream_state`."""
         found = await self.api(f"STREAM.INFO.{stream}", {}, f"the state of stream {stream!r} is not known", deadline)
-        state = found["state"]
-        return StreamState(
-            messages=state["messages"],
-            size=state["bytes"],
-            first=state["first_seq"],
-            last=state["last_seq"],
-            limits=_spec_of(found["config"]).limits,
-        )
+        return state_of(found)
 
     async def position(self, stream: str, consumer: str, deadline: float) -> Position:
         """See `Inspecting.consumer_position`."""
@@ -185,9 +197,12 @@ class JetStream:
         return True
 
     async def _make_again_for(self, subject: str, deadline: float) -> None:
-        """Recreate the stream that captures a subject. Only one publisher does this, while the others retry."""
+        """Recreate the stream that captures a subject. Only one publisher does this, while the others retry.
+
+        In another domain, a missing responder usually means that the uplink is down, so nothing is recreated.
+        """
         for name, spec in self._made.items():
-            if any(matches(pattern, subject) for pattern in spec.subjects):
+            if not self.hint and any(matches(pattern, subject) for pattern in spec.subjects):
                 if name not in self._making:
                     self._making.add(name)
                     try:
@@ -219,7 +234,7 @@ class JetStream:
             try:
                 if first is None:
                     marks = headers() if callable(headers) else headers
-                    first = await self.inbox.ask(subject, body, marks, until)
+                    first = await self.inbox.ask(self.routed(subject), body, marks, until)
                 answer, first = first, None
             except NotConnected as error:
                 answer, why = None, str(error)
@@ -231,6 +246,9 @@ class JetStream:
                 # more informative than the timeout.
                 if not why or answer.outcome is not ApiOutcome.LATE or until < deadline:
                     why = said
+                    if answer.outcome in (ApiOutcome.NO_RESPONDERS, ApiOutcome.LATE):
+                        hint = self.hint or getattr(self.wire, "uplink_hint", "")
+                        why = f"{answer.outcome.value}. {hint}" if hint else said
             left = deadline - loop.time()
             if left <= 0:
                 raise StorageFailed(f"{what} in time: {why}")
@@ -281,6 +299,18 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * 1_000_000_000)
 
 
+def state_of(found: dict[str, Any]) -> StreamState:
+    """Convert the reply to ``STREAM.INFO``."""
+    state = found["state"]
+    return StreamState(
+        messages=state["messages"],
+        size=state["bytes"],
+        first=state["first_seq"],
+        last=state["last_seq"],
+        limits=_spec_of(found["config"]).limits,
+    )
+
+
 def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
     """Return the settings that must change so that the stream configuration `found` satisfies `spec`."""
     settings = _settings(spec.beside(_spec_of(found)))
@@ -289,8 +319,24 @@ def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
         if settings[key] in (False, "old"):
             del settings[key]  # an existing stream keeps its permissions and its discard policy
     if "metadata" in settings:  # the server adds its own metadata
-        settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"]}
-    present: list[str] = found.get("subjects", [])
+        kept = (
+            {} if spec.exact else {key: value for key, value in found.get("metadata", {}).items() if key != _REVISION}
+        )
+        settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"], **kept}
+    if spec.exact and (spec.sources or found.get("sources")):
+        settings.setdefault("sources", [])
+    elif found.get("sources"):
+        settings.pop("sources", None)
+    if not spec.subjects or (not found.get("subjects") and found.get("sources")):
+        # A stream that copies from an outbox must not capture the outbox's subjects.
+        settings.pop("allow_batched", None)
+        if spec.exact and spec.sources and found.get("subjects"):
+            settings["subjects"] = []
+        return {key: value for key, value in settings.items() if found.get(key, False) != value}
+    # The server gives a stream without subjects its name as a subject.
+    present: list[str] = [
+        subject for subject in found.get("subjects", []) if subject != spec.name or not spec.first_sequence
+    ]
     missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in present)]
     settings["subjects"] = present + missing
     return {key: value for key, value in settings.items() if found.get(key, False) != value}
@@ -300,7 +346,19 @@ def _fixed() -> dict[str, Any]:
     return {"retention": "limits", "storage": "file"}
 
 
+def _source(source: StreamSource) -> dict[str, Any]:
+    described: dict[str, Any] = {"name": source.name}
+    if source.rename:
+        described["subject_transforms"] = [{"src": source.filter, "dest": source.rename}]
+    elif source.filter:
+        described["filter_subject"] = source.filter
+    if source.domain:
+        described["external"] = {"api": f"$JS.{source.domain}.API", "deliver": source.deliver}
+    return described
+
+
 def _settings(spec: StreamSpec) -> dict[str, Any]:
+    metadata = {**spec.metadata, **({_REVISION: str(spec.revision)} if spec.revision else {})}
     return {
         **_limits(spec.limits),
         "discard": "new" if spec.refuse_when_full else "old",
@@ -310,7 +368,9 @@ def _settings(spec: StreamSpec) -> dict[str, Any]:
         "allow_msg_ttl": spec.message_ttl,
         "allow_rollup_hdrs": spec.per_subject > 0,
         "allow_direct": False,  # any replica may answer a direct read, even a stale one
-        **({"metadata": {_REVISION: str(spec.revision)}} if spec.revision else {}),
+        **({"metadata": metadata} if metadata else {}),
+        **({"sources": [_source(source) for source in spec.sources]} if spec.sources else {}),
+        **({"subject_transform": {"src": spec.rename[0], "dest": spec.rename[1]}} if spec.rename else {}),
     }
 
 

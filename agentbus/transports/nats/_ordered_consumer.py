@@ -228,7 +228,7 @@ class OrderedConsumer:
         self._interest = None
         if self._wire.connected and self._wire.makes_streams:
             try:
-                self._wire.send(f"$JS.API.CONSUMER.DELETE.{self.stream}.{self._name}", b"")
+                self._wire.send(self._stream.routed(f"$JS.API.CONSUMER.DELETE.{self.stream}.{self._name}"), b"")
             except AgentBusError:
                 return  # the server expires the consumer
 

@@ -241,7 +241,7 @@ class PullConsumer:
             "expires": nanoseconds(EXPIRES_S),
             "idle_heartbeat": nanoseconds(HEARTBEAT_S),
         }
-        subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.spec.stream}.{self.spec.name}"
+        subject = self._stream.routed(f"$JS.API.CONSUMER.MSG.NEXT.{self.spec.stream}.{self.spec.name}")
         try:
             self._wire.send(subject, json.dumps(request).encode(), f"{self._inbox}.{self._generation}.{self._pulls}")
         except AgentBusError:

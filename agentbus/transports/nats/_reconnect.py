@@ -46,6 +46,7 @@ class ConnectionSupervisor:
         leaving: The previous connection while it stays open for replies after a handover, or None.
         handover: The latest handover, while replies still use the `leaving` connection.
         state: The current state.
+        info: The INFO message of the latest server.
         max_payload: The message size limit of the latest server, in bytes.
         messages: The number of messages that closed connections received.
         octets: The number of body and header bytes that closed connections received.
@@ -74,6 +75,7 @@ class ConnectionSupervisor:
         self.handover: Handover | None = None
         self.overfull = ""  # the server's "maximum subscriptions" error, until it is reported
         self.state = LinkState.CONNECTING
+        self.info: dict[str, Any] = {}
         self.max_payload = 1 << 20
         self.messages = self.octets = self.written = self.links = self.unconfirmed = 0
         self.sent: Callable[[], int] = int
@@ -376,6 +378,7 @@ class ConnectionSupervisor:
         link.sent, link.confirmed = self.sent, self.sent()
         self.links += 1
         self.state = LinkState.CONNECTED
+        self.info = link.info
         self.max_payload = int(link.info.get("max_payload", self.max_payload))
         version = str(link.info.get("version", ""))
         if version_of(version) < SERVER_FLOOR:

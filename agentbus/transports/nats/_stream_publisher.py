@@ -52,6 +52,8 @@ class StreamPublisher:
 
         With `alone`, the message is not batched, so its own acknowledgement says whether it was a duplicate.
         """
+        if self._stream.routes:
+            subject = self._stream.routed(subject)
         bursts, first = self._stream.bursts_to(subject) if timeout_s > TOGETHER_S else None, None
         now = (asyncio.get_running_loop() if bursts is None else bursts.loop).time()
         deadline = now + timeout_s
@@ -135,7 +137,10 @@ class StreamPublisher:
             numbered = {"Nats-Batch-Id": name}
             for number, (write, headers) in enumerate(batch[:-1], 1):
                 self._stream.wire.send(
-                    write.subject, write.body, "", {**headers, **numbered, "Nats-Batch-Sequence": str(number)}
+                    self._stream.routed(write.subject),
+                    write.body,
+                    "",
+                    {**headers, **numbered, "Nats-Batch-Sequence": str(number)},
                 )
             return {**marks, **numbered, "Nats-Batch-Sequence": str(len(batch)), "Nats-Batch-Commit": "1"}
 

@@ -42,6 +42,7 @@ from .._interface import (
 )
 from ._broker_url import Endpoint, servers
 from ._connection import too_large
+from ._domain_access import DomainAccess
 from ._jetstream import JetStream
 from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
@@ -63,7 +64,7 @@ _HEADS = 8192
 """The size of the cache of validated subjects. The cache is cleared when it is full."""
 
 
-class NatsTransport:
+class NatsTransport(DomainAccess):
     """The implementation of `agentbus.transport.Transport` for NATS.
 
     Args:
@@ -347,9 +348,7 @@ class NatsTransport:
     # durable messages
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
-        """See `Transport.ensure_stream`. This does nothing unless `makes_streams` is set."""
-        if not self.makes_streams:
-            return
+        """See `Transport.ensure_stream`. This sends nothing unless `makes_streams` is set."""
         await self._stream.ensure_stream(spec, timeout_s)
 
     async def store(

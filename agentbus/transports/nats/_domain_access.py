@@ -1,0 +1,123 @@
+"""The part of the NATS transport that works with JetStream domains. Implements `DomainTransport`.
+
+Reference: https://docs.nats.io/running-a-nats-service/configuration/leafnodes/jetstream_leafnodes
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import json
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Any, Self
+
+from ..._subjects import check_name
+from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
+from .._interface import Headers
+from ._jetstream import STREAM_MISSING, ApiError, JetStream, state_of
+from ._reconnect import ConnectionSupervisor
+from ._stream_get_and_delete import StreamMessageApi
+from ._stream_publisher import StreamPublisher
+
+_WRONG_STREAM = 10060
+
+
+class DomainAccess:
+    """A base class of `NatsTransport`, which sets these attributes."""
+
+    _links: ConnectionSupervisor
+    _stream: JetStream
+    _storing: StreamPublisher
+    _reading: StreamMessageApi
+    _consumers: int
+    _views: dict[str, Self] | None = None
+
+    @property
+    def domain(self) -> str:
+        """The JetStream domain of the server, or an empty string."""
+        return str(self._links.info.get("domain", ""))
+
+    @property
+    def server_name(self) -> str:
+        """The name of the server."""
+        return str(self._links.info.get("server_name", ""))
+
+    @property
+    def uplink_hint(self) -> str:
+        """A sentence for storage errors if the streams are on another server, and otherwise an empty string."""
+        if self._stream.hint or not self._links.info or self._links.info.get("jetstream"):
+            return self._stream.hint
+        return (
+            "This server has no JetStream. If it is a leaf node, check its uplink, and name the hub's domain in its "
+            "default_js_domain or set it up with `agentbus site`. Otherwise, enable jetstream on the server"
+        )
+
+    def in_domain(self, domain: str) -> Self:
+        """Return a transport on the same connection whose streams and buckets are those of `domain`.
+
+        Use the result only for streams, and do not close it.
+        """
+        if self._views is None:
+            self._views = {self.domain: self}
+        if domain not in self._views:
+            view = self._views[check_name(domain, "site")] = copy.copy(self)
+            view._stream = stream = JetStream(self._stream.wire, self._stream.inbox)
+            stream.routes = {"$JS.API.": f"$JS.{domain}.API.", "$KV.": f"$JS.{domain}.API.$KV."}
+            stream.hint = (
+                f"Site {self.domain!r} needs the uplink to reach the storage of {domain!r}. Check the uplink with "
+                "`agentbus site ls`"
+            )
+            view._storing, view._reading = StreamPublisher(stream), StreamMessageApi(stream)
+            view._consumers = len(self._views) << 40  # the numbers of consumers are part of their inbox subjects
+        return self._views[domain]
+
+    def reroute(self, prefix: str, replacement: str) -> None:
+        """Make `store` replace this prefix of a subject."""
+        self._stream.routes[prefix] = replacement
+
+    async def stream_layout(self, stream: str, *, timeout_s: float = 5.0) -> StreamLayout | None:
+        """Return a stream's subjects, sources and state, or None if it does not exist."""
+        what, deadline = f"the state of stream {stream!r} is not known", asyncio.get_running_loop().time() + timeout_s
+        try:
+            found = await self._stream.api(f"STREAM.INFO.{stream}", {}, what, deadline)
+        except ApiError as error:
+            if error.number == STREAM_MISSING:
+                return None
+            raise
+        config = found["config"]
+        sources = {_domain_of(source): SourceState(0, inf) for source in config.get("sources", ())}
+        for source in found.get("sources", ()):
+            silent_ns = -1 if source.get("error") else source.get("active", -1)
+            sources[_domain_of(source)] = SourceState(source.get("lag", 0), inf if silent_ns < 0 else silent_ns / 1e9)
+        return StreamLayout(
+            subjects=tuple(config.get("subjects", ())),
+            metadata=config.get("metadata", {}),
+            sources=sources,
+            state=state_of(found),
+            first_sequence=config.get("first_seq", 1),
+        )
+
+    async def probe(self, subject: str, answered: Callable[[str], None], *, wait_s: float) -> None:
+        """Call `answered` with the name of each stream that captures a subject, for `wait_s`. Nothing is stored."""
+
+        def receive(_subject: str, body: bytes, _reply: str, _headers: Headers | None) -> None:
+            with suppress(ValueError, LookupError, TypeError):  # a subscriber that is not a stream may answer too
+                reply = json.loads(body)
+                if reply["error"]["err_code"] == _WRONG_STREAM:
+                    answered(str(reply["stream"]))
+
+        wire = self._stream.wire
+        inbox = f"{wire.inbox}.p.{secrets.token_hex(4)}"
+        subscription = wire.subscribe(inbox, receive)
+        try:
+            wire.send(subject, b"", inbox, {EXPECTED_STREAM: NO_STREAM})
+            await asyncio.sleep(wait_s)
+        finally:
+            subscription.unsubscribe()
+
+
+def _domain_of(source: dict[str, Any]) -> str:
+    return str(source.get("external", {}).get("api", "")).removeprefix("$JS.").removesuffix(".API")
