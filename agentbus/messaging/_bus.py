@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from .._subjects import Subjects
+from .._subjects import Subjects, node_of
 from ..errors import AgentBusError, Closed
 from ..limits import Limits, Watcher
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
@@ -56,6 +56,8 @@ class Bus(FrameSender):
         limits: How much of a behavior's capacity one sender may use.
 
     Attributes:
+        name: The node's name, which for a worker process ends with the worker's number.
+        node: The name under which the node signs, receives replies and writes. The workers of one identity share it.
         exceeded: For each sender that exceeded its rate, the messages per second that it was allowed.
         pending: The requests that this node has accepted and not answered yet.
         lookout: Monitors the heartbeats of the agents that handle this node's requests.
@@ -84,7 +86,9 @@ class Bus(FrameSender):
         limits: Limits | None = None,
     ) -> None:
         self.subjects = subjects
-        self.node = node
+        self.name = node
+        self._signed = guard is not None
+        self.node = node_of(node) if self._signed else node
         inbox = self.inbox_of(node, epoch)
         super().__init__(transport, inbox=inbox, epoch=epoch, clock_us=clock_us, guard=guard, on_malformed=on_malformed)
         self.max_hops = max_hops
@@ -143,7 +147,7 @@ class Bus(FrameSender):
 
     def inbox_of(self, node: str, epoch: int) -> str:
         """Return the subject on which one run of a node receives replies."""
-        return f"{self.subjects.realm}.in.{node}.{epoch:x}"
+        return f"{self.subjects.realm}.in.{node_of(node) if self._signed else node}.{epoch:x}"
 
     def open(self) -> None:
         """Subscribe to the inbox. Raises `ConfigurationError` if the guard belongs to another node."""

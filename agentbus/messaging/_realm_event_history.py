@@ -1,7 +1,8 @@
 """The realm's history: a stream of failures, restarts, ended turns, and starts and stops of nodes.
 
 An entry is a JSON object on the subject ``{realm}.history.{node}.{kind}``. Readers take the node's name from the
-subject, because a realm with identities lets a node write only under its own name.
+subject, because a realm with identities lets a node write only under its own name. The worker processes of
+one identity share that name, and add their number to each entry.
 
 The history must never delay or fail an agent. `HistoryWriter.add` therefore only queues an entry, and a background task
 stores it. The queue is bounded, and entries that the stream does not accept are dropped.
@@ -18,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from traceback import StackSummary, walk_tb
 from typing import Any, cast
 
+from .._subjects import worker_name, worker_number
 from ..errors import AgentBusError, said
 from ..transports._interface import Consumption, RestrictedTransport, Transport
 from ..transports._stream_specs import ONE, StoredMessage, StreamLimits, StreamSpec, default
@@ -94,7 +96,9 @@ def read_entry(message: StoredMessage) -> HistoryEntry | None:
     if len(tokens) != 4 or not isinstance(body, dict):
         return None
     fields = {name: value for name, value in cast("dict[str, Any]", body).items() if type(value) is _STORED.get(name)}
-    entry = HistoryEntry(kind=tokens[3], node=tokens[2], at_s=message.time_s, sequence=message.sequence, **fields)
+    worker = cast("dict[str, Any]", body).get("worker")
+    node = worker_name(tokens[2], worker) if type(worker) is int and worker < 10_000 else tokens[2]
+    entry = HistoryEntry(kind=tokens[3], node=node, at_s=message.time_s, sequence=message.sequence, **fields)
     return replace(entry, text=entry.text[:TEXT_CHARACTERS], stack=entry.stack[-STACK_CHARACTERS:])
 
 
@@ -201,6 +205,8 @@ class HistoryWriter:
         if len(self._queue) >= MAX_QUEUED:
             del self._queue[self._queue[0][0] == "started"]
         body = {"epoch": self._bus.epoch} | {name: value for name, value in fields.items() if value}
+        if self._bus.name != self._bus.node:
+            body["worker"] = worker_number(self._bus.name)
         self._queue.append((kind, json.dumps(body, default=str).encode()))
         if self._soon is None:
             self._soon = self._bus.loop.call_later(COLLECT_S, self._start_writing, context=self._context)

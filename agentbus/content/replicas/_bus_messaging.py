@@ -66,7 +66,7 @@ class ReplicaProtocol:
         self._subscriptions = [
             bus.listen(subjects.all(QUERY), self.asked_all, QUERY),
             # Use a separate queue group. Otherwise the guard would reject the event as a replay at the second listener.
-            bus.listen(subjects.event(PEER_EVENT, bus.node), self._changed, PEER_EVENT, "replicas"),
+            bus.listen(subjects.event(PEER_EVENT, bus.name), self._changed, PEER_EVENT, "replicas"),
         ]
         bus.hear(QUERY, self._asked)
         bus.hear(REPORT, self._reported)

@@ -36,7 +36,7 @@ class HolderLiveness:
     def __call__(self, holder: Holder) -> bool:
         """Return whether the holder has ended."""
         bus = self._port.bus
-        if holder.node == bus.node:  # a holder in this process releases the lease itself
+        if holder.node == bus.name:  # a holder in this process releases the lease itself
             return holder.epoch < bus.epoch
         if holder != self._holder:
             self._holder, self._seen, self._nobody, self._gone = holder, False, False, 0

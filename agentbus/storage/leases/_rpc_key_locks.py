@@ -153,7 +153,7 @@ class _Holders:
     def new(self) -> Holder:
         """A holder with a name of its own. A lease would pass at once to a later holder of the same name."""
         bus = self._bus
-        return Holder(name=f"{bus.node}/{bus.epoch:x}/{next(self._numbers)}", epoch=bus.epoch, node=bus.node)
+        return Holder(name=f"{bus.node}/{bus.epoch:x}/{next(self._numbers)}", epoch=bus.epoch, node=bus.name)
 
     async def aclose(self) -> None:
         for task in self.tasks:
