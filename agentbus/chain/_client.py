@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 # pyright: reportPrivateUsage=false
 
 CONTRACTS = ("anchor", "tabs")
+MAX_GAS = 700_000
+"""More gas than any transaction of these contracts needs."""
 RESEND_S = 5.0
 """Seconds after which a transaction that is in no block is sent again."""
 
@@ -187,13 +189,19 @@ class Chain:
         ask, eth = self._rpc.ask, self._eth
         chain_id = await self.id()
         await self._check_coins(call["value"] + 1)
-        gas = await ask(eth.estimate_gas({**call, "from": self.address})) * 5 // 4
         # The bytes are never signed again, so the fee cap leaves room for the base fee to double.
         if (base := (await ask(eth.get_block("latest"))).get("baseFeePerGas")) is None:
             fees = {"gasPrice": (price := await ask(eth.gas_price))}
         else:
             tip = max(0, await ask(eth.gas_price) - base)
             fees = {"maxFeePerGas": (price := 2 * base + tip), "maxPriorityFeePerGas": tip}
+        try:
+            gas = await ask(eth.estimate_gas({**call, "from": self.address})) * 5 // 4
+        except ChainUnavailable:
+            raise
+        except ChainFailed:  # Some endpoints refuse an estimate if the account cannot pay the fee.
+            await self._check_coins(call["value"] + MAX_GAS * price)
+            raise
         await self._check_coins(call["value"] + gas * price)
         nonce = await ask(eth.get_transaction_count(self.address, "pending"))
         raw = self._key.sign_transaction({**call, **fees, "gas": gas, "nonce": nonce, "chainId": chain_id})

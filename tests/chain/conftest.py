@@ -1,5 +1,7 @@
 import pytest
 
+from agentbus.chain import Chain
+
 from .local_chain import local_chain
 
 
@@ -10,6 +12,8 @@ def shared_chain():
 
 
 @pytest.fixture
-def evm(shared_chain):
+async def evm(shared_chain):
+    shared_chain.away = False
+    await Chain(shared_chain.url).id()  # Requests are served in order, so none of an earlier test is left.
     shared_chain.reset()
     return shared_chain

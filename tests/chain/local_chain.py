@@ -44,7 +44,9 @@ class LocalChain:
         chain = Chain(self.url, key=key, **options)
         if coins:
             with self._lock:
-                self.web3.eth.send_transaction({"from": self.web3.eth.accounts[0], "to": chain.address, "value": coins})
+                self.web3.eth.send_transaction(
+                    {"from": self.web3.eth.accounts[0], "to": chain.address, "value": coins, "gas": 21_000}
+                )
         return chain
 
     def mine(self, later_s=0):
@@ -73,7 +75,8 @@ class LocalChain:
             with self._lock:
                 response = self._request(method, params)
         except Exception as error:
-            response = {"error": {"code": -32000, "message": str(error)}}
+            reverted = type(error).__name__ == "TransactionFailed"
+            response = {"error": {"code": 3 if reverted else -32000, "message": str(error)}}
         if fault == "answer lost":
             return None
         return {"error": response["error"]} if "error" in response else {"result": _hexadecimal(response["result"])}

@@ -99,12 +99,12 @@ async def test_the_seller_collects_from_a_buyer_that_has_vanished(evm, market, m
 
 
 async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market):
-    async with market.open() as (_, node, listing):
-        async with hire(node, listing, limit=1000, payments=ChainPayments(market.buyer, market.address)) as tab:
-            await tab.request(Echo(), Echo)
-            await until(lambda: ".json" in market.files())
-            crashed = shutil.copytree(market.folder, market.folder.with_name("crashed"))
-            evm.away = True
+    payments = ChainPayments(market.buyer, market.address)
+    async with market.open() as (_, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+        await tab.request(Echo(), Echo)
+        await until(lambda: ".json" in market.files())
+        crashed = shutil.copytree(market.folder, market.folder.with_name("crashed"))
+        evm.away = True
     assert market.files() == [".json", ".lock"]
     evm.away, market.folder = False, crashed
     async with market.open():
