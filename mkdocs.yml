@@ -78,6 +78,7 @@ nav:
           - guides/auctions.md
           - guides/escrow.md
           - guides/hire.md
+          - guides/smart-contracts.md
       - Fault tolerance:
           - guides/membership.md
           - guides/detection.md
