@@ -1,5 +1,31 @@
-"""Private data analysis: questions and programs travel, and the data stays with its owner."""
+"""Private data analysis: questions and programs travel, and the data stays with its owner.
+
+* A `TableOwner` answers questions under its `Terms`, with differential privacy (extra ``data``). `ask` sends a `Count`,
+  `Sum`, `Mean` or `Histogram` to several owners, and adds up their answers to a `Statistic`.
+* `overlap` finds the entries that a `ListOwner` has too, by private set intersection (extra ``security``).
+* `run_at` runs a WebAssembly program on an owner's table, after a person's approval (extras ``wasm`` and ``security``).
+"""
 
 from __future__ import annotations
 
-__all__: list[str] = []
+from ._ask import Statistic, ask
+from ._list_owner import ListOwner
+from ._questions import Count, Histogram, Mean, Sum
+from ._run_at import run_at
+from ._set_intersection import overlap
+from ._table_owner import TableOwner
+from ._terms import Terms
+
+__all__ = [
+    "TableOwner",
+    "Terms",
+    "ask",
+    "Count",
+    "Sum",
+    "Mean",
+    "Histogram",
+    "Statistic",
+    "ListOwner",
+    "overlap",
+    "run_at",
+]

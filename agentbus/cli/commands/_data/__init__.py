@@ -1,12 +1,28 @@
-"""Analyze private data that stays with its owners."""
+"""Analyze private data that stays with its owners.
+
+An owner runs serve, reads what it has given away with log, and checks the result of a program with show before
+approving it.
+
+An asker finds the owners with ls. ask returns a statistic with differential privacy, overlap finds the entries that two
+lists have in common, and run runs a WebAssembly program on an owner's table.
+"""
 
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
 from ..._common_options import Subcommand, add_subcommands
+from . import _asking, _records, _serve
 
-ACTS: dict[str, Subcommand] = {}
+ACTS: dict[str, Subcommand] = {
+    "serve": _serve.SERVE,
+    "ls": _asking.LS,
+    "ask": _asking.ASK,
+    "overlap": _asking.OVERLAP,
+    "run": _asking.RUN,
+    "log": _records.LOG,
+    "show": _records.SHOW,
+}
 
 
 def configure(parser: ArgumentParser) -> None:

@@ -1,0 +1,76 @@
+"""``agentbus data serve``, which runs the owner of one file."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from collections.abc import Sequence
+
+from agentbus.agents._agent import Agent
+from agentbus.data import ListOwner, TableOwner, Terms
+from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.runtime._node import Node
+from agentbus.runtime._run_entry_point import host, on_best_loop
+
+from ..._common_options import Subcommand, add_link, count
+from ..._error_output import UsageError
+from ..._output import record
+
+_OPTIONS = ("terms", "column", "asker", "most", "folder", "new")
+"""The options that apply to only some kinds of data."""
+
+
+def _configure(parser: ArgumentParser) -> None:
+    parser.add_argument("file", metavar="FILE", help="the file with the private data")
+    parser.add_argument("--terms", metavar="FILE", help="for a table: the TOML file with the terms")
+    parser.add_argument("--column", metavar="NAME", help="for a list: the column with the entries")
+    parser.add_argument("--most", type=count, metavar="N", help="for a list: the most entries that an asker may test")
+    parser.add_argument("--asker", action="append", metavar="NAME", help="without --terms: who may ask; repeatable")
+    parser.add_argument("--folder", metavar="FOLDER", help="the folder that records the spent budget")
+    parser.add_argument("--new", action="store_true", help="allow a folder without records; never resets a folder")
+    parser.add_argument("--name", help="the name of the owner and its node (default: the identity's name)")
+    add_link(parser)
+
+
+def _owner(arguments: Namespace) -> Agent:
+    """Create the owner for the kind of data that the arguments describe."""
+    if arguments.column and not arguments.terms:
+        _check_options(arguments, "a list", required=("column", "asker", "most", "folder"), optional=("new",))
+        return ListOwner(
+            arguments.file,
+            column=arguments.column,
+            askers=arguments.asker,
+            most=arguments.most,
+            folder=arguments.folder,
+            new=arguments.new,
+        )
+    _check_options(arguments, "a table", required=("terms", "folder"), optional=("new",))
+    return TableOwner(arguments.file, Terms.load(arguments.terms), folder=arguments.folder, new=arguments.new)
+
+
+def _check_options(arguments: Namespace, kind: str, *, required: Sequence[str], optional: Sequence[str]) -> None:
+    if missing := [f"--{name}" for name in required if not getattr(arguments, name)]:
+        raise UsageError(f"serving {kind} needs {' and '.join(missing)}. See agentbus data serve --help")
+    for name in _OPTIONS:
+        if getattr(arguments, name) and name not in (*required, *optional):
+            raise UsageError(f"--{name} does not apply to {kind}. Leave it out")
+
+
+def _execute(arguments: Namespace) -> int:
+    if not arguments.name and arguments.identity is None:
+        raise UsageError("askers need a name for this owner. Give --name or --identity")
+    configure_logs("info", json=True if arguments.json else None)
+    on_best_loop(_host(arguments, _owner(arguments)))
+    return 0
+
+
+async def _host(arguments: Namespace, owner: Agent) -> None:
+    node = Node(arguments.url, realm=arguments.realm, name=arguments.name, identity=arguments.identity, agents=[owner])
+
+    def started() -> None:
+        if arguments.json:
+            record({"node": node.name, "realm": node.subjects.realm, "agents": list(node.cells)})
+
+    await host(node, started)
+
+
+SERVE = Subcommand("answer questions about a private file until SIGTERM or Ctrl-C", _configure, _execute)

@@ -1,0 +1,125 @@
+"""Runs a stranger's program on an owner's table, between two approvals.
+
+Every agent can read waiting approvals. The second approval therefore carries only a random id, and the result stays in
+the owner's folder. Outputs, traps and errors all take that path, so that the broker sees the same messages for each.
+
+The owner is its own approval desk. The node's `Approvals` agent would accept approvers that the terms do not name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+from ..agents._handler_context import Context
+from ..approvals import Question
+from ..errors import AgentBusError, Busy, ContentFailed, Refused, StorageFailed, said
+from ..hire._provider import MAX_PROGRAM
+from ..hire._sandbox import Outcome, require_wasmtime, run_wasm
+from ..messaging._serialization import full_name
+from ..security.approvals._codec import encode_decided
+from ..security.approvals._machine import PendingApprovals
+from ..security.approvals._model import Asked, Decided, Gone, Refusal
+from ..security.approvals._pending_call_conversion import call_for, error_of, facts, waiting
+from ..security.approvals._signatures import Approvers, verified_answer
+from ._codec import AnswerReply, AnswerRequest, ProgramOutput, ReleaseOutput, RunAtData, WaitingReply
+from ._owner_folder import OwnerFolder
+from ._run_at import DEADLINE_S
+
+MAX_OUTPUT = 64 << 10
+
+
+class ApprovedPrograms:
+    """The programs of one `TableOwner`, and their waiting approvals.
+
+    Raises:
+        ConfigurationError: A key is invalid, or the extra ``wasm`` is not installed.
+    """
+
+    def __init__(self, approvers: Sequence[str], table: bytes, folder: OwnerFolder, fuel: int, memory: int) -> None:
+        require_wasmtime()
+        self._approvers = Approvers(approvers)
+        self._arguments = (table, fuel, memory, MAX_OUTPUT)
+        self._folder = folder
+        self._pending = PendingApprovals()
+        self._decisions: dict[str, asyncio.Future[tuple[Decided, AnswerRequest]]] = {}
+        self._turn = asyncio.Lock()
+
+    async def run(self, address: str, ctx: Context) -> ProgramOutput:
+        """Return the program's result after both approvals. Raises `Refused` if an approver rejects either."""
+        await _read_program(address, ctx)  # Nobody should be asked about a program that cannot be fetched.
+        await self._approval("program", RunAtData(program=address), ctx, program=address)
+        async with self._turn:
+            program = await _read_program(address, ctx)
+            try:
+                outcome = await ctx.work(run_wasm, program, *self._arguments, process=True)
+            except Exception as error:  # Even the kind of error may depend on the table.
+                outcome = Outcome(trap=f"{type(error).__name__}: {said(error)}")
+        try:
+            name = await ctx.work(self._folder.store_output, ctx.sender, address, outcome.output, outcome.trap)
+        except OSError:
+            raise StorageFailed("the owner cannot write to its folder. Tell the owner") from None
+        await self._approval("output", ReleaseOutput(id=name), ctx, program=address, id=name)
+        return ProgramOutput(output=outcome.output, failure=outcome.trap)
+
+    def waiting(self, call: str, ctx: Context) -> WaitingReply:
+        """List the waiting approvals, or return the approval with this id."""
+        return waiting(self._pending, call, ctx)
+
+    def take_answer(self, request: AnswerRequest, ctx: Context) -> AnswerReply:
+        """Verify an approver's answer, and pass it to the waiting request."""
+        try:
+            about = verified_answer(request.signed, request.key).about
+            if (about.node, about.agent) != (ctx.node, ctx.me):
+                return AnswerReply(node=ctx.node)
+            for effect in self._pending.handle(self._approvers.answered(request, ctx.realm, ctx.clock()), ctx.now()):
+                if isinstance(effect, Refusal):
+                    raise Refused(effect.text)
+                if isinstance(effect, Decided) and not (decision := self._decisions[about.id]).done():
+                    decision.set_result((effect, request))
+        except AgentBusError as error:
+            return AnswerReply(node=ctx.node, here=True, error=type(error).__name__, text=said(error))
+        return AnswerReply(node=ctx.node, here=True)
+
+    async def _approval(self, kind: str, shown: RunAtData | ReleaseOutput, ctx: Context, **fields: str) -> None:
+        """Wait for an approver, and record the decision. The node cancels the wait at the asker's deadline."""
+        wait_s = DEADLINE_S if ctx.deadline_s is None else ctx.deadline_s
+        question = Question(
+            approval=f"data-{kind}",
+            agent=ctx.me,
+            behavior="run_program",
+            sender=ctx.sender,
+            message_id=ctx.message_id,
+            type=full_name(shown),
+            payload=shown.SerializeToString(),
+            wait_s=wait_s,
+            origin=ctx.origin,
+        )
+        call = call_for(question, ctx, ctx.now() + wait_s)
+        for effect in self._pending.handle(Asked(call), ctx.now()):
+            raise (error_of(effect) if isinstance(effect, Decided) else None) or Busy("too many programs are waiting")
+        decision = self._decisions[call.about.id] = asyncio.get_running_loop().create_future()
+        ctx.log.info("approval needed", **facts(call))
+        try:
+            decided, proof = await decision
+        finally:
+            del self._decisions[call.about.id]
+            self._pending.handle(Gone(call.about.id), ctx.now())
+        fields |= {"outcome": decided.outcome.value, "by": decided.by, "reason": decided.reason}
+        await ctx.work(partial(self._folder.append, kind, ctx.sender, ctx.clock(), **fields))
+        with suppress(AgentBusError):  # This event is for audit logs. The folder has the record that counts.
+            await ctx.publish(encode_decided(decided, int(ctx.clock() * 1e6), proof), topic=question.approval)
+        if error := error_of(decided):
+            raise error
+
+
+async def _read_program(address: str, ctx: Context) -> bytes:
+    try:
+        async with ctx.content.open(address) as file:
+            if (size := await file.size()) > MAX_PROGRAM:
+                raise Refused(f"the program has {size} bytes. An owner runs at most {MAX_PROGRAM}")
+            return await file.read()
+    except ContentFailed as error:
+        raise Refused(f"{ctx.me} cannot fetch the program: {said(error)}") from None

@@ -1,0 +1,168 @@
+"""`ask`, which compares the owners' terms, sends a question to each owner, and adds up their noisy answers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from math import ceil, hypot
+from typing import TypeVar
+
+from .._subjects import check_name
+from .._validation import listed, shown, text
+from ..agents._request_and_gather import Speaker
+from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
+from ._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers, read_columns, write_columns
+from ._noise import margin_factor, scales
+from ._questions import Count, Histogram, Mean, Sum, TableQuery, written
+from ._terms import Column, NumericColumn, millionths
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Statistic:
+    """The combined answer of several owners.
+
+    Attributes:
+        values: The noisy count of each bin of a histogram, by its label. Other questions have one value, with the
+            label ``count``, ``sum`` or ``mean``. Noise can make a count negative.
+        margin: Each true value is within this distance of its noisy value, with a probability of 95 %.
+        owners: The owners whose answers are included.
+        failures: The error of each other owner, by its name.
+    """
+
+    values: dict[str, float]
+    margin: float
+    owners: list[str]
+    failures: dict[str, AgentBusError]
+
+    @property
+    def value(self) -> float:
+        """The value of a count, a sum or a mean."""
+        if len(self.values) != 1:
+            raise ConfigurationError("a histogram has several values. Use `values`")
+        return next(iter(self.values.values()))
+
+
+async def ask(
+    node: Speaker,
+    question: Count | Sum | Mean | Histogram,
+    *,
+    epsilon: float,
+    to: str | Sequence[str],
+    timeout_s: float = 60.0,
+) -> Statistic:
+    """Ask one or more `TableOwner` agents for a statistic with differential privacy.
+
+    Repeating a question with the same epsilon returns the stored answers and costs nothing, so a retry is safe.
+
+    Args:
+        node: The node or context that asks.
+        question: What to compute.
+        epsilon: What the question costs at each owner, rounded down to millionths. A larger epsilon gives less noise.
+        to: The names of the owners.
+        timeout_s: The longest wait for an owner's terms, and then for its answer.
+
+    Returns:
+        The statistic over the owners that have answered. Check `Statistic.failures` for the other owners.
+
+    Raises:
+        ConfigurationError: The question does not fit the terms, or the owners' terms differ. Nothing was spent.
+        BudgetExceeded: No owner has enough budget. The message says how much is left.
+        AllFailed: Several owners were asked, and none has answered. The error of a single owner is raised as it is.
+    """
+    asked, cost = written(question), millionths(epsilon)
+    used, owners = asked.column_names(), _owner_names(to)
+    failures: dict[str, AgentBusError] = {}
+
+    async def terms_of(owner: str) -> dict[str, Column]:
+        offer = await node.request(DescribeData(), DataOffer, to=owner, timeout_s=timeout_s)
+        if offer.kind != "table":
+            raise Refused(f"{owner} has a {offer.kind}, not a table. agentbus data ls shows the owners")
+        return read_columns(offer.columns)
+
+    terms = await _from_each(owners, terms_of, failures)
+    for name in used:
+        _compare(name, terms)
+    columns = next(iter(terms.values()))
+    query = TableQuery(asked, columns)
+    request = AskStatistic(**asked._asdict(), millionths=cost, columns=write_columns(columns[name] for name in used))
+
+    async def answer_of(owner: str) -> Sequence[int]:
+        reply = await node.request(request, NoisyNumbers, to=owner, timeout_s=timeout_s)
+        if len(reply.numbers) != sum(length for length, _ in query.sizes):
+            raise SchemaMismatch(f"the answer of {owner} does not fit the question")
+        return reply.numbers
+
+    answers = await _from_each(list(terms), answer_of, failures)
+    return Statistic(*combined(query, cost, list(answers.values())), list(answers), failures)
+
+
+def combined(query: TableQuery, cost: int, answers: Sequence[Sequence[int]]) -> tuple[dict[str, float], float]:
+    """Add up the owners' noisy numbers, and return the values and their margin."""
+    totals = [sum(numbers) for numbers in zip(*answers, strict=True)]
+    margins = [scale * margin_factor(len(answers)) for scale in scales(query.sizes, cost)]
+    margin = ceil(margins[0] - 0.5)  # the noise is an integer
+    column = query.column
+    if query.kind == Histogram.kind:
+        return {label: totals[index] for label, index in query.bins().items()}, margin
+    if not isinstance(column, NumericColumn):
+        return {query.kind: totals[0]}, margin
+    if query.kind == Sum.kind:
+        unit = int if column.step == int(column.step) else float
+        return {query.kind: unit(totals[0] * column.step)}, unit(margin * column.step)
+    (doubled, people), width = totals, column.high - column.low
+    offset = max(-width, min(width, doubled / people)) if people > 0 else 0.0
+    spread = width / 2 + abs(offset) / 2  # reaches both bounds
+    if people > 2 * margins[1]:  # otherwise the count is mostly noise, and the mean could be anywhere
+        spread = min(spread, hypot(margins[0], offset * margins[1]) / (2 * people))
+    step = float(column.step)
+    return {query.kind: (column.low + column.high + offset) / 2 * step}, spread * step
+
+
+def _owner_names(to: object) -> list[str]:
+    names = [to] if isinstance(to, str) else listed(to)
+    if not names:
+        raise ConfigurationError(f'to={shown(to)} names no owner. Write to=["north", "south"]')
+    return list(dict.fromkeys(check_name(text("to", name), "owner") for name in names))
+
+
+async def _from_each(
+    owners: Iterable[str], call: Callable[[str], Awaitable[T]], failures: dict[str, AgentBusError]
+) -> dict[str, T]:
+    """Call all owners at once, and add their errors to `failures`. Raises if no owner has succeeded."""
+    results: dict[str, T] = {}
+    for owner, result in zip(owners, await asyncio.gather(*map(call, owners), return_exceptions=True), strict=True):
+        if isinstance(result, AgentBusError) and not isinstance(result, ConfigurationError):
+            failures[owner] = result
+        elif isinstance(result, BaseException):
+            raise result
+        else:
+            results[owner] = result
+    if results:
+        return results
+    if len(failures) == 1:
+        raise next(iter(failures.values()))
+    causes = "; ".join(f"{owner}: {error}" for owner, error in failures.items())
+    if all(isinstance(error, BudgetExceeded) for error in failures.values()):
+        raise BudgetExceeded(causes)
+    failure = AllFailed(f"no owner has answered. {causes}", failures=failures)
+    failure.retryable = any(error.retryable for error in failures.values())
+    raise failure
+
+
+def _compare(name: str, terms: Mapping[str, Mapping[str, Column]]) -> None:
+    """Raise `ConfigurationError`, which names the owners that describe a column differently from most others."""
+    having = {owner: columns[name] for owner, columns in terms.items() if name in columns}
+    if not having:
+        return
+    ((usual, _),) = Counter(column.domain for column in having.values()).most_common(1)
+    example = next(owner for owner, column in having.items() if column.domain == usual)
+    if others := [owner for owner in terms if owner not in having or having[owner].domain != usual]:
+        found = "; ".join(f"{owner} has {having.get(owner, 'no such column')}" for owner in others)
+        raise ConfigurationError(
+            f"the terms for {name!r} differ: {found}, but {example} has {having[example]}. Nothing was spent. Leave "
+            f"out {', '.join(others)}, or agree on the same terms"
+        )

@@ -1,0 +1,40 @@
+"""`run_at`, the asker's side of compute-to-data."""
+
+from __future__ import annotations
+
+from math import inf
+
+from .._validation import check_duration, number, shown, text
+from ..agents._request_and_gather import Speaker
+from ..errors import ConfigurationError, HandlerFailed
+from ._codec import ProgramOutput, RunAtData
+
+DEADLINE_S = 86_400.0
+
+
+async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DEADLINE_S) -> bytes:
+    """Run a WASI command module on the table of a `TableOwner`, and return its standard output of at most 64 KiB.
+
+    The module reads the table as CSV from its standard input. An approver of the owner must approve the program, and
+    then its result.
+
+    Args:
+        node: The node or context that asks.
+        program: The address of the module, as returned by ``node.content.put``.
+        to: The owner's name.
+        deadline_s: How many seconds the run and both approvals may take together.
+
+    Raises:
+        Refused: The terms do not allow the program, or an approver has rejected the program or its result.
+        HandlerFailed: The program has failed, and an approver has released the cause. Its `error_type` is ``"Trap"``.
+        DeadlineExceeded: An approval was not given in time, or the owner has stopped responding.
+    """
+    if not isinstance(program, str):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise ConfigurationError(f"{shown(program)} is not an address. Pass the result of `node.content.put(program)`")
+    if not 0 < number("deadline_s", deadline_s) < inf:
+        raise ConfigurationError(f"deadline_s={shown(deadline_s)} is invalid. Use seconds above 0")
+    check_duration("deadline_s", deadline_s)
+    reply = await node.request(RunAtData(program=program), ProgramOutput, to=text("to", to), timeout_s=deadline_s)
+    if reply.failure:
+        raise HandlerFailed(f"the program has failed at {to}: {reply.failure}", error_type="Trap")
+    return reply.output

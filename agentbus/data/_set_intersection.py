@@ -1,0 +1,137 @@
+"""Private set intersection by Diffie-Hellman, and `overlap`, which is the asker's side.
+
+Both sides hash their entries to points of Ed25519, and draw a new secret for each question. The asker sends its points
+multiplied by its secret. The owner multiplies them by its own secret too, and adds its own points, multiplied by its
+secret and sorted. The asker multiplies those by its secret. A common entry then gives the same point in both lists.
+
+Reference: Huberman, Franklin and Hogg, "Enhancing Privacy and Trust in Electronic Communities", 1999.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from importlib import import_module
+from typing import Any
+
+from .._validation import listed, shown, text
+from ..agents._request_and_gather import Speaker
+from ..errors import BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
+from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
+from ._private_table import comparable
+
+POINT = 32
+MAX_ENTRIES = 1_000_000
+"""The most entries of one list. The points of both lists then fit into one large message."""
+_BATCH = 1000
+"""Points per call in a thread. A cancelled question stops after the current batch."""
+_DOMAIN = b"agentbus overlap v1\0"
+
+
+def sodium() -> Any:
+    """Import PyNaCl. Raises `ConfigurationError` if the extra is missing."""
+    try:
+        return import_module("nacl.bindings")
+    except ModuleNotFoundError:
+        raise ConfigurationError("PyNaCl is not installed. Run pip install 'agentbus-network[security]'") from None
+
+
+class Blinder:
+    """One side's secret for one question.
+
+    Args:
+        work: Runs a function with its arguments in a thread.
+    """
+
+    def __init__(self, work: Callable[..., Awaitable[list[bytes]]]) -> None:
+        self._sodium = sodium()
+        self._secret: bytes = self._sodium.crypto_core_ed25519_scalar_reduce(os.urandom(64))
+        self._work = work
+
+    async def entries(self, entries: Sequence[str]) -> list[bytes]:
+        """Hash entries to points, and multiply the points by the secret."""
+        return await self._in_batches(self._entry, entries)
+
+    async def points(self, joined: bytes) -> list[bytes]:
+        """Multiply the other side's points by the secret. Raises `SchemaMismatch`."""
+        return await self._in_batches(self._point, split(joined))
+
+    async def _in_batches(self, function: Callable[[Any], bytes], items: Sequence[object]) -> list[bytes]:
+        done: list[bytes] = []
+        for start in range(0, len(items), _BATCH):
+            done += await self._work(list, map(function, items[start : start + _BATCH]))
+        return done
+
+    def _entry(self, entry: str) -> bytes:
+        digest = hashlib.sha256(_DOMAIN + entry.encode(errors="surrogatepass")).digest()
+        return self._point(self._sodium.crypto_core_ed25519_from_uniform(digest))
+
+    def _point(self, point: bytes) -> bytes:
+        try:  # libsodium rejects points outside the prime-order subgroup
+            return self._sodium.crypto_scalarmult_ed25519_noclamp(self._secret, point)
+        except (RuntimeError, TypeError):
+            raise SchemaMismatch("the message contains bytes that are not a point of Ed25519") from None
+
+
+def split(joined: bytes) -> list[bytes]:
+    return [joined[start : start + POINT] for start in range(0, len(joined), POINT)]
+
+
+def distinct(entries: Iterable[str]) -> dict[str, str]:
+    """Map the comparable form of each entry to its first spelling. Raises `ConfigurationError`."""
+    found: dict[str, str] = {}
+    for entry in entries:
+        found.setdefault(comparable(entry), entry)
+    found.pop("", None)
+    if len(found) > MAX_ENTRIES:
+        raise ConfigurationError(f"the list has {len(found):,} entries. Divide it into lists of {MAX_ENTRIES:,}")
+    return found
+
+
+def check_allowance(entries: int, left: int, owner: str) -> None:
+    """Raise `BudgetExceeded` if an asker wants to test more entries than it has left."""
+    if entries > left:
+        raise BudgetExceeded(
+            f"the list has {entries:,} entries, but this asker has {left:,} left to test at {owner}. Send fewer "
+            "entries, or ask the owner to raise `most`"
+        )
+
+
+async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: float = 3600.0) -> set[str]:
+    """Return the entries that a `ListOwner` has too. The owner learns only how many entries were tested.
+
+    Entries are compared without spaces and letter case. Duplicates count once, and empty entries are left out. Each
+    call counts against the owner's `most`, even if it repeats an earlier call.
+
+    Args:
+        node: The node or context that asks.
+        entries: At most a million strings.
+        to: The owner's name.
+        timeout_s: The longest wait for the owner.
+
+    Returns:
+        The common entries, spelled as they first appear in `entries`.
+
+    Raises:
+        Refused: The owner does not allow this asker.
+        BudgetExceeded: The asker would test more entries than the owner allows. The message says how many are left.
+        ConfigurationError: An argument is invalid, or the extra ``security`` is not installed.
+    """
+    given = None if isinstance(entries, str | bytes) else listed(entries)
+    if given is None:
+        raise ConfigurationError(f"entries={shown(entries)} is invalid. Pass a list of strings")
+    ours = await asyncio.to_thread(distinct, (text("entry", entry) for entry in given))
+    blinder = Blinder(asyncio.to_thread)
+    offer = await node.request(DescribeData(), DataOffer, to=text("to", to), timeout_s=timeout_s)
+    if offer.kind != "list":
+        raise Refused(f"{to} has a {offer.kind}, not a list. agentbus data ls shows the owners")
+    if offer.budget:  # Otherwise this asker is not allowed, and the owner's refusal says so.
+        check_allowance(len(ours), offer.left, to)
+    request = AskOverlap(points=b"".join(await blinder.entries(list(ours))))
+    reply = await node.request(request, OverlapPoints, to=to, timeout_s=timeout_s)
+    if len(reply.asked) != len(ours) * POINT:
+        raise SchemaMismatch(f"the answer of {to} does not fit the question")
+    theirs = set(await blinder.points(reply.owned))
+    return {entry for entry, point in zip(ours.values(), split(reply.asked), strict=True) if point in theirs}

@@ -1,0 +1,253 @@
+"""An owner's terms: the columns that may be asked about, their bounds and categories, and the privacy budget.
+
+Numbers are exact decimals. A numeric cell is stored as a whole number of its column's steps, because the noise is
+drawn over integers.
+"""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from decimal import Decimal
+from fractions import Fraction
+from math import floor
+from pathlib import Path
+from typing import Any, Self, cast
+
+from .._subjects import check_name
+from .._validation import listed, real, shown, whole
+from ..errors import ConfigurationError, Refused, meant
+from ..tables import cleaned, marked_encoding
+
+MILLION = 10**6
+MAX_STEPS = 10**12
+"""The most steps between 0 and a bound. Sums and their noise must fit into 64 bits."""
+MAX_BINS = 10_000
+_SETTINGS = ("person", "epsilon", "columns", "askers", "approvers", "decimal", "edition")
+
+
+def folded(name: str) -> str:
+    """Return the form in which names of columns and categories are compared."""
+    return " ".join(cleaned(name).casefold().split())
+
+
+def millionths(epsilon: object) -> int:
+    """Convert an epsilon to whole millionths, rounding down. Raises `ConfigurationError`."""
+    value = real(epsilon)
+    if value is None or not 1 / MILLION <= value <= MILLION:
+        raise ConfigurationError(
+            f"epsilon={shown(epsilon)} is invalid. Use a number from 0.000001 to 1000000, such as 0.1"
+        )
+    return floor(round(value * MILLION, 3))  # 0.3 - 0.1 is slightly below 0.2 as a float
+
+
+def plain_number(number: Decimal) -> str:
+    """Format a number without an exponent and without trailing zeros."""
+    return f"{number.normalize() + 0:f}"
+
+
+def epsilon_text(amount: int) -> str:
+    """Format millionths as an epsilon."""
+    return plain_number(Decimal(amount) / MILLION)
+
+
+def exact(name: str, given: object) -> Decimal:
+    """Convert a number to the decimal that its author wrote. Raises `ConfigurationError`."""
+    value = real(given)
+    if value is None or not (value == 0 or 1e-15 <= abs(value) <= 1e18):
+        raise ConfigurationError(f"{name}={shown(given)} is invalid. Use a number such as 10 or 0.5")
+    return Decimal(str(value))
+
+
+def asker_names(given: object) -> tuple[str, ...]:
+    """Check a list of askers. Raises `ConfigurationError`."""
+    return tuple(check_name(name, "asker") for name in _strings("askers", given))
+
+
+def check_asker(askers: tuple[str, ...], sender: str, owner: str) -> None:
+    """Raise `Refused` unless the sender may ask. If no askers are named, everybody may ask."""
+    if askers and sender not in askers:
+        raise Refused(f"{sender!r} is not among the askers of {owner}. Use a name that this owner has allowed")
+
+
+@dataclass(frozen=True, slots=True)
+class NumericColumn:
+    """A column of numbers. `low` and `high` are the bounds, counted in steps."""
+
+    name: str
+    low: int
+    high: int
+    step: Decimal
+    rounds: bool = True
+    """Whether the terms name the step. If they do not, a cell with decimals is a mistake."""
+
+    def steps(self, number: Decimal) -> Fraction:
+        """Convert a number to steps, without rounding."""
+        return Fraction(number) / Fraction(self.step)
+
+    def text(self, steps: int) -> str:
+        """Format a number of steps in the column's own unit."""
+        return plain_number(steps * self.step)
+
+    def __str__(self) -> str:
+        step = "" if self.step == 1 else f" in steps of {self.text(1)}"
+        return f"{self.text(self.low)} to {self.text(self.high)}{step}"
+
+    @property
+    def domain(self) -> tuple[str, ...]:
+        """What must be equal at all owners whose answers are added up."""
+        return "numbers", self.text(self.low), self.text(self.high), self.text(1)
+
+
+@dataclass(frozen=True, slots=True)
+class CategoryColumn:
+    """A column of categories, which are spelled and ordered as in the terms."""
+
+    name: str
+    categories: tuple[str, ...]
+
+    @property
+    def keys(self) -> list[str]:
+        """The folded categories in sorted order. A cell is stored as an index into this list."""
+        return sorted(map(folded, self.categories))
+
+    def __str__(self) -> str:
+        return ", ".join(self.categories)
+
+    @property
+    def domain(self) -> tuple[str, ...]:
+        """What must be equal at all owners whose answers are added up."""
+        return "categories", *self.keys
+
+
+Column = NumericColumn | CategoryColumn
+
+
+class Terms:
+    """The conditions under which a `TableOwner` answers. `load` reads the same settings from a TOML file.
+
+    Args:
+        person: The column that identifies a person. Each person has one row.
+        epsilon: The privacy budget of all askers together, for ever.
+        columns: The columns that may be asked about. Each has a list of categories, or bounds such as
+            ``{"from": 0, "to": 100}``. A column with decimals also names its resolution, such as ``"step": 0.1``.
+        askers: The names that may ask. By default, every member of the realm may ask for statistics.
+        approvers: The public keys of the people who approve programs and their outputs. By default, programs are
+            refused.
+        decimal: The table's decimal mark, ``"."`` or ``","``. Without it, a number such as 1,234 is refused.
+        edition: Raise this number to answer earlier questions again, which costs epsilon again.
+
+    Raises:
+        ConfigurationError: A setting is invalid.
+    """
+
+    def __init__(
+        self,
+        *,
+        person: str,
+        epsilon: float,
+        columns: Mapping[str, Any],
+        askers: Iterable[str] | None = None,
+        approvers: Iterable[str] | None = None,
+        decimal: str = "",
+        edition: int = 1,
+    ) -> None:
+        if not isinstance(person, str) or not folded(person):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(f'person={shown(person)} is invalid. Name a column, as in person = "id"')
+        if decimal not in ("", ".", ","):
+            raise ConfigurationError(f'decimal={shown(decimal)} is invalid. Use "." or ","')
+        number = whole(edition)
+        if number is None or not 0 <= number < 1 << 63:
+            raise ConfigurationError(f"edition={shown(edition)} is invalid. Use a whole number such as 2")
+        self.person, self.decimal, self.edition = cleaned(person), decimal, number
+        self.budget = millionths(epsilon)
+        self.epsilon = self.budget / MILLION
+        self.columns = _columns(columns)
+        self.askers = () if askers is None else asker_names(askers)
+        self.approvers = _strings("approvers", approvers) if approvers else ()
+        if self.approvers and not self.askers:
+            raise ConfigurationError('only askers may send programs, but there are none. Add askers = ["NAME"]')
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str]) -> Self:
+        """Read the terms from a TOML file. Raises `ConfigurationError`."""
+        try:
+            content = Path(path).read_bytes()
+            settings = tomllib.loads(content.decode(marked_encoding(content)))
+            _check_keys(settings, _SETTINGS, _SETTINGS[:3], "the terms")
+            return cls(**settings)
+        except OSError as error:
+            raise ConfigurationError(f"cannot read the terms in {path}: {error.strerror}") from None
+        except UnicodeDecodeError:
+            raise ConfigurationError(f"{path} has an unknown encoding. Save it as UTF-8") from None
+        except tomllib.TOMLDecodeError as error:
+            raise ConfigurationError(f"{path} is not valid TOML: {error}") from None
+        except ConfigurationError as error:
+            raise ConfigurationError(f"{path}: {error}") from None
+
+
+def _strings(name: str, given: object) -> tuple[str, ...]:
+    found = [given] if isinstance(given, str) else listed(given)
+    if not found or not all(isinstance(each, str) for each in found):
+        raise ConfigurationError(f"{name}={shown(given)} is invalid. Use a list of one or more strings")
+    return tuple(map(str, found))
+
+
+def _check_keys(given: Mapping[str, Any], known: tuple[str, ...], required: tuple[str, ...], where: str) -> None:
+    for key in given:
+        if key not in known:
+            hint = meant(str(key), known) or f". The settings are {', '.join(known)}"
+            raise ConfigurationError(f"{key!r} is not a setting of {where}{hint}")
+    for key in required:
+        if key not in given:
+            raise ConfigurationError(f"{key!r} is missing from {where}. Give {', '.join(required)}")
+
+
+def _columns(given: object) -> dict[str, Column]:
+    if not isinstance(given, Mapping):
+        raise ConfigurationError(f"columns={shown(given)} is invalid. Map each name to its bounds or categories")
+    columns: dict[str, Column] = {}
+    for written, domain in cast("Mapping[object, Any]", given).items():
+        name = cleaned(str(written))
+        if name in _SETTINGS and name not in ("person", "columns") and not _is_domain(name, domain):
+            raise ConfigurationError(f"{name} is read as a column. Move it above the line [columns]")
+        if not name or folded(name) in columns:
+            raise ConfigurationError(f"the column name {name!r} is empty or repeated. Name each column once")
+        columns[folded(name)] = column_of(name, domain)
+    return columns
+
+
+def _is_domain(name: str, domain: object) -> bool:
+    """Tell a column with the name of a setting from a setting that was written below ``[columns]`` by mistake."""
+    return isinstance(domain, Mapping) or (isinstance(domain, list) and name not in ("askers", "approvers"))
+
+
+def column_of(name: str, domain: object) -> Column:
+    """Make a column from its bounds or its categories. Raises `ConfigurationError`."""
+    if isinstance(domain, Mapping):
+        return _numeric(name, cast("Mapping[str, Any]", domain))
+    given = None if isinstance(domain, str) else listed(domain)
+    if not given or not all(isinstance(each, str | int) for each in given):
+        raise ConfigurationError(f'column {name!r} is invalid. Write {{ from = 0, to = 100 }}, or ["a", "b"]')
+    column = CategoryColumn(name, tuple(cleaned(str(each)) for each in given))
+    if len(set(column.keys) - {""}) < len(given) or len(given) > MAX_BINS:
+        raise ConfigurationError(
+            f"column {name!r} has empty, repeated or too many categories. List at most {MAX_BINS:,}, and each only "
+            "once. Letter case does not count"
+        )
+    return column
+
+
+def _numeric(name: str, bounds: Mapping[str, Any]) -> NumericColumn:
+    _check_keys(bounds, ("from", "to", "step"), ("from", "to"), f"column {name!r}")
+    start, end, step = (exact(f"{name}.{key}", bounds.get(key, 1)) for key in ("from", "to", "step"))
+    if step <= 0 or start >= end:
+        raise ConfigurationError(f"column {name!r} is invalid. `from` must be below `to`, and `step` above 0")
+    low, high = (Fraction(bound) / Fraction(step) for bound in (start, end))
+    if low.denominator > 1 or high.denominator > 1:
+        raise ConfigurationError(f"the bounds of column {name!r} are not multiples of {step}. Name a `step` that fits")
+    if max(-low, high) > MAX_STEPS:
+        raise ConfigurationError(f"a bound of column {name!r} is more than {MAX_STEPS:,} steps. Use a larger `step`")
+    return NumericColumn(name, int(low), int(high), step, "step" in bounds)
