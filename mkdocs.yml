@@ -54,6 +54,7 @@ nav:
           - guides/jobs.md
       - Running agents:
           - guides/lifecycle.md
+          - guides/workers.md
           - guides/middleware.md
           - guides/testing.md
           - guides/causes.md

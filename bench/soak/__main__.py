@@ -27,8 +27,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.soak", description=__doc__)
     parser.add_argument("--duration", type=float, default=DURATION_S, metavar="S", help="(default: %(default)g)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all samples and counts")
+    parser.add_argument(
+        "--workers", type=int, default=0, metavar="N", help="also run N workers with a gateway and a monitor"
+    )
     asked = parser.parse_args(argv)
-    plan, console = lasting(asked.duration), Console()
+    plan, console = lasting(asked.duration, asked.workers), Console()
     try:
         with console.status("starting") as status:
             outcome = asyncio.run(soak(plan, status.update))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from ..broker import Broker, broker
@@ -33,6 +33,7 @@ class Outcome:
         counted_lost: live messages of all kinds that the nodes themselves count as lost.
         unconfirmed: live messages that, as the nodes count, may not have reached the broker when a link was lost.
         agent_restarts, broker_restarts: how often the failing agent and the broker were restarted.
+        service_vitals, service_remarks: see `Service`; empty without workers.
     """
 
     vitals: list[list[Vitals]]
@@ -42,6 +43,8 @@ class Outcome:
     unconfirmed: int
     agent_restarts: int
     broker_restarts: int
+    service_vitals: dict[str, list[Vitals]] = field(default_factory=dict[str, list[Vitals]])
+    service_remarks: list[str] = field(default_factory=list[str])
 
 
 async def soak(plan: Plan, progress: Progress = lambda _: None) -> Outcome:
@@ -49,6 +52,11 @@ async def soak(plan: Plan, progress: Progress = lambda _: None) -> Outcome:
     options = {"plan": asdict(plan)}
     deadline_s = 2 * plan.rounds * plan.round_s + 3 * SETTLE_S
     async with broker() as running, AsyncExitStack() as stack:
+        served = None
+        if plan.workers:
+            from .service import service  # It needs the extras of the gateway.
+
+            served = await stack.enter_async_context(service(plan, running.url))
         members = [
             await stack.enter_async_context(
                 child("bench.soak.member:live", {**options, "url": running.url, "me": me}, deadline_s=deadline_s)
@@ -60,6 +68,8 @@ async def soak(plan: Plan, progress: Progress = lambda _: None) -> Outcome:
         for member in members:
             member.tell()
         async with asyncio.TaskGroup() as group:
+            if served is not None:
+                group.create_task(served.run())
             restarting = group.create_task(_restarting(members[0], running, plan, progress))
             others = [group.create_task(_watched(member)) for member in members[1:]]
         watched = [restarting.result(), *(task.result() for task in others)]
@@ -72,11 +82,13 @@ async def soak(plan: Plan, progress: Progress = lambda _: None) -> Outcome:
     return Outcome(
         vitals=[samples for samples, _ in watched],
         sent=sent,
-        rows=rows,
+        rows=rows + (served.rows if served else []),
         counted_lost=sum(each["lost"] for each in counts),
         unconfirmed=sum(each["unconfirmed"] for each in counts),
         agent_restarts=sum(each["restarts"] for each in counts),
         broker_restarts=plan.restarts,
+        service_vitals=dict(served.vitals) if served else {},
+        service_remarks=served.remarks if served else [],
     )
 
 

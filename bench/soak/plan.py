@@ -25,6 +25,7 @@ class Plan:
         sample_every: rounds between two looks at memory, descriptors, tasks and threads.
         restarts: how often the broker is restarted: killed and stopped in turn.
         fail_every: see `agents.Failing`.
+        workers: the number of worker processes with a gateway and a monitor (see `service`), or 0.
     """
 
     rounds: int
@@ -33,6 +34,7 @@ class Plan:
     sample_every: int = int(SAMPLE_S * ROUNDS_A_SECOND)
     restarts: int
     fail_every: int = 100
+    workers: int = 0
 
     @property
     def tells_growth(self) -> bool:
@@ -48,8 +50,8 @@ class Plan:
         return found
 
 
-def lasting(duration_s: float) -> Plan:
+def lasting(duration_s: float, workers: int = 0) -> Plan:
     """A plan for that many seconds, at least one."""
     rounds = max(ROUNDS_A_SECOND, int(duration_s * ROUNDS_A_SECOND))
     every = min(int(SAMPLE_S * ROUNDS_A_SECOND), rounds // FEWEST_SAMPLES)
-    return Plan(rounds=rounds, sample_every=every, restarts=max(2, int(duration_s / RESTART_S) - 1))
+    return Plan(rounds=rounds, sample_every=every, restarts=max(2, int(duration_s / RESTART_S) - 1), workers=workers)

@@ -18,7 +18,7 @@ MIB = 1 << 20
 def processes(outcome: Outcome, plan: Plan) -> Table:
     """What each process needs: medians of the second, third and last quarter."""
     table = Table("process", *Vitals._fields, "grows", title="after the warm-up, in the middle, at the end")
-    for number, samples in enumerate(outcome.vitals):
+    for number, samples in (*enumerate(outcome.vitals), *sorted(outcome.service_vitals.items())):
         medians = quarters(samples)
         verdict = ", ".join(grown(medians)) or "no" if plan.tells_growth else "too short to tell"
         table.add_row(str(number), *_columns(medians), verdict)
@@ -45,6 +45,7 @@ def remarks(outcome: Outcome) -> Iterator[str]:
     for row in outcome.rows:
         if ends := {**row.errors, **row.wrong}:
             yield f"{row.kind}: " + ", ".join(f"{count} {name}" for name, count in sorted(ends.items()))
+    yield from outcome.service_remarks
     yield f"restarts: {outcome.broker_restarts} of the broker, {outcome.agent_restarts} of the failing agent"
     yield (
         f"live messages of all kinds, as the nodes count them: {outcome.counted_lost} lost, "
