@@ -43,7 +43,7 @@ FIGURE = Figure(
         Comparison(
             title="requests of 5 ms, two workers to one",
             measure="rate",
-            unit="/s",
+            unit="requests/s",
             ours="two workers",
             theirs="one worker",
             bar=1.7,
