@@ -87,8 +87,8 @@ class Bus(FrameSender):
     ) -> None:
         self.subjects = subjects
         self.name = node
-        self._signed = guard is not None
-        self.node = node_of(node) if self._signed else node
+        self._shares_names = guard is not None
+        self.node = node_of(node) if self._shares_names else node
         inbox = self.inbox_of(node, epoch)
         super().__init__(transport, inbox=inbox, epoch=epoch, clock_us=clock_us, guard=guard, on_malformed=on_malformed)
         self.max_hops = max_hops
@@ -147,7 +147,7 @@ class Bus(FrameSender):
 
     def inbox_of(self, node: str, epoch: int) -> str:
         """Return the subject on which one run of a node receives replies."""
-        return f"{self.subjects.realm}.in.{node_of(node) if self._signed else node}.{epoch:x}"
+        return f"{self.subjects.realm}.in.{node_of(node) if self._shares_names else node}.{epoch:x}"
 
     def open(self) -> None:
         """Subscribe to the inbox. Raises `ConfigurationError` if the guard belongs to another node."""
