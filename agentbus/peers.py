@@ -35,12 +35,14 @@ class Peer:
         node: The name of the agent's node.
         answers: The full names of the request types that the agent handles.
         tags: Metadata that the agent publishes about itself.
+        site: The site of the agent's node, as `Membership` reports it. It is empty in a realm without sites.
     """
 
     id: PeerId
     node: str
     answers: tuple[str, ...] = ()
     tags: Mapping[str, str] = field(default_factory=dict[str, str])
+    site: str = ""
 
 
 class PeerView(Protocol):

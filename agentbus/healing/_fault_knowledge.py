@@ -23,10 +23,19 @@ _Key = tuple[str, int]
 
 
 class Knowledge:
-    """The live nodes, recent faults and standings that one node knows."""
+    """The live nodes, recent faults and standings that one node knows.
+
+    Attributes:
+        site: This node's site, or an empty string in a realm without sites.
+        sites: The site of each node in `epochs`.
+        at_hub: Whether this node's site is the hub.
+    """
 
     def __init__(self, config: HealingConfig) -> None:
         self.config = config
+        self.site = ""
+        self.at_hub = False
+        self.sites: dict[str, str] = {}
         self.epochs: dict[str, int] = {}
         self.alive: dict[str, int] = {}
         self._lost: dict[str, tuple[float, int]] = {}
@@ -44,6 +53,7 @@ class Knowledge:
             forgotten = next(name for name in self.epochs if name not in self.alive or name != node)
             del self.epochs[forgotten]
             self.alive.pop(forgotten, None)
+            self.sites.pop(forgotten, None)
         return True
 
     def gone(self, node: str, epoch: int, now: float) -> bool:
@@ -68,6 +78,15 @@ class Knowledge:
         lost.
         """
         return self._lost.pop(node, (0.0, 0))[1]
+
+    def is_local(self, node: str) -> bool:
+        """Return whether a node is at this node's site. Nodes of earlier releases report no site, and run at the hub."""
+        site = self.sites.get(node, "")
+        return site == self.site or (self.at_hub and not site)
+
+    def local_nodes(self) -> set[str]:
+        """Return the live nodes at this node's site."""
+        return {node for node in self.alive if self.is_local(node)}
 
     def is_over(self, life: Life) -> bool:
         """Return whether the node has restarted since that epoch."""

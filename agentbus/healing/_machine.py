@@ -12,6 +12,9 @@ A fault goes through these steps:
 * An agent that comes back starts on probation (`_arrived`). If it has no further fault, it is trusted again
   (`_trusted`).
 
+A node cannot tell a failure at another site from a broken uplink. Restarts and re-hostings therefore stay within a
+site, and a node at another site is not blamed for being unreachable.
+
 A quarantine lasts for the epoch of the agent's node. At most ``may_be_out(n)`` of n nodes are out of service at once. A
 dry run changes only the log.
 
@@ -23,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from ..faults import FAILED
+from ..faults import ERRING, FAILED, OVERLOADED, SILENT, SLOW
 from ..peers import Standing
 from ._action_failover import ActionFailover, least_loaded, rendezvous
 from ._action_rate_limits import ActionRateLimiter
@@ -65,6 +68,10 @@ REQUESTED = "requested"
 MAX_REMEMBERED = 4096
 RETRY_S = 1.0
 """Seconds until a plan that hit a limit is retried."""
+_UNREACHABLE = (FAILED, SILENT)
+"""The faults that a broken uplink causes. They do not count against a node at another site."""
+_UPLINK_FAULTS = (*_UNREACHABLE, SLOW, ERRING, OVERLOADED)
+"""The faults that a broken uplink may cause, for example through timeouts. They never quarantine such a node."""
 
 Step = tuple[str, Action]
 
@@ -150,7 +157,7 @@ class HealingMachine:
             order = self._order(trouble, action)
             who = (order[0] if order else "nobody") if action.once else "every node"
             records.append(record_of(trouble, action, rule, f"would be done by {who}", target=target))
-        return records or [nothing(trouble, "no rule asks for anything")]
+        return records or [nothing(trouble, self._why_nothing(trouble))]
 
     def agrees(self, life: Life, now: float) -> bool:
         """Return whether this node itself knows of a fault of that agent or its node."""
@@ -177,8 +184,9 @@ class HealingMachine:
             steps = None
             broken = f"rule failed: {type(error).__name__}: {error}"
         else:
-            broken = "no rule asks for anything"
-        if not requested:  # A requested shutdown does not count as a fault.
+            broken = self._why_nothing(trouble)
+        cut_off = trouble.kind in _UNREACHABLE and not self.knowledge.is_local(life.node)
+        if not requested and not cut_off:  # A requested shutdown does not count as a fault either.
             self.knowledge.remember(trouble.kind, life, now)
         if not steps:
             return [Log(record=nothing(trouble, broken))]
@@ -220,7 +228,16 @@ class HealingMachine:
     # -- plan and execute ------------------------------------------------------------------------------------------
 
     def _plan(self, trouble: Trouble, now: float) -> list[Step]:
-        return self.policy.plan(trouble, Known(self.knowledge, trouble, now, self.me))
+        steps = self.policy.plan(trouble, Known(self.knowledge, trouble, now, self.me))
+        if self.knowledge.is_local(trouble.life.node):
+            return steps
+        barred = (Restart, Rehost, Quarantine) if trouble.kind in _UPLINK_FAULTS else (Restart, Rehost)
+        return [(rule, action) for rule, action in steps if not isinstance(action, barred)]
+
+    def _why_nothing(self, trouble: Trouble) -> str:
+        if self.knowledge.is_local(trouble.life.node):
+            return "no rule asks for anything"
+        return "the node is at another site, whose own healers are responsible"
 
     def _execute(self, trouble: Trouble, steps: list[Step], heard_s: float, now: float) -> list[Effect]:
         effects: list[Effect] = []
@@ -294,13 +311,13 @@ class HealingMachine:
         return self.knowledge.quarantined_nodes() | set(self._restarting)
 
     def _order(self, trouble: Trouble, action: Action) -> list[str]:
-        able = set(self.knowledge.alive) - self.knowledge.quarantined_nodes() - {trouble.life.node}
+        able = self.knowledge.local_nodes() - self.knowledge.quarantined_nodes() - {trouble.life.node}
         return rendezvous(f"{trouble.id}/{action.name}", able)
 
     def _target(self, trouble: Trouble, action: Action) -> str:
         if not isinstance(action, Rehost):
             return ""
-        able = set(self.knowledge.alive) - self._out() - {trouble.life.node}
+        able = self.knowledge.local_nodes() - self._out() - {trouble.life.node}
         key = f"{trouble.life.agent}@{trouble.life.node}"
         order = least_loaded(key, able, self._load) if action.by == "load" else rendezvous(key, able)
         return order[0] if order else ""

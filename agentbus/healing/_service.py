@@ -21,6 +21,7 @@ from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
 from ..faults import Fault, PeerEvent
+from ..messaging._site_placement import HUB, site_of
 from ..peers import Electorate, PeerId, Standing
 from ._codec import (
     HealingAction,
@@ -188,6 +189,8 @@ class Healer(Agent):
     @on_start
     async def _begin(self, ctx: Context) -> None:
         self._electorate = self._electorate or ctx.electorate
+        self._knowledge.site = self._knowledge.sites[ctx.node] = site_of(ctx.transport)
+        self._knowledge.at_hub = self._knowledge.site == HUB
         self._machine = HealingMachine(ctx.node, self._policy, self._knowledge, self._load)
         await self._look(ctx)
 
@@ -227,6 +230,8 @@ class Healer(Agent):
         there = {ctx.node: ctx.epoch}
         for peer in ctx.peers.alive():
             there[peer.node] = max(peer.id.epoch, there.get(peer.node, 0))
+            if peer.node != ctx.node:
+                self._knowledge.sites[peer.node] = peer.site
         known = dict(self._knowledge.alive)
         if there == known:
             return
@@ -379,12 +384,12 @@ class Healer(Agent):
 
     @on(RestartRequest, topic="{node}")
     async def _restart_here(self, request: RestartRequest, ctx: Context) -> None:
-        if ctx.sender_epoch == request.by_epoch:
+        if ctx.sender_epoch == request.by_epoch and self._knowledge.is_local(request.by):
             await self._hosting.restart(request, ctx)
 
     @on(RehostRequest, topic="{node}")
     async def _rehost_here(self, request: RehostRequest, ctx: Context) -> None:
-        if ctx.sender_epoch == request.by_epoch:
+        if ctx.sender_epoch == request.by_epoch and self._knowledge.is_local(request.node):
             await self._hosting.rehost(request, ctx)
 
     def agrees(self, life: Life, ctx: Context) -> bool:

@@ -104,6 +104,7 @@ def _encode_word(word: Word) -> MemberWord:
         life=0 if word.life == word.epoch else word.life,
         incarnation=word.incarnation,
         by=word.by,
+        site=word.site,
         agents=[MemberAgent(name=agent.name, answers=agent.answers, tags=dict(agent.tags)) for agent in word.agents],
     )
 
@@ -124,6 +125,7 @@ def _decode_word(word: MemberWord) -> Word | None:
         life=life,
         incarnation=word.incarnation,
         by=tuple(name for name in word.by[:MAX_ACCUSERS] if _NAME.fullmatch(name)),
+        site=word.site if _NAME.fullmatch(word.site) else "",
         agents=tuple(
             AgentEntry(name=agent.name, answers=tuple(agent.answers), tags=dict(agent.tags)) for agent in word.agents
         ),

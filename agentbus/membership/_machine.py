@@ -65,11 +65,12 @@ class Swim:
         rng: upward.Random,
         now: float,
         agents: tuple[AgentEntry, ...] = (),
+        site: str = "",
     ) -> None:
         self.name = name
         self.epoch = epoch
         self.config = config
-        self.beliefs = MemberStates(name, epoch, agents, config, rng, now)
+        self.beliefs = MemberStates(name, epoch, agents, config, rng, now, site)
         self._members = self.beliefs.members
         self._rng = rng
         self.started = False

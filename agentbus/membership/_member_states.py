@@ -43,10 +43,10 @@ class MemberStates:
     """
 
     def __init__(
-        self, name: str, epoch: int, agents: tuple[AgentEntry, ...], config: MembershipConfig, rng: Random, now: float
+        self, name: str, epoch: int, agents: tuple[AgentEntry, ...], config: MembershipConfig, rng: Random, now: float, site: str = ""
     ) -> None:
         self.name = name
-        self.own = Word(state=State.ALIVE, node=name, epoch=epoch, life=epoch, incarnation=0, agents=agents)
+        self.own = Word(state=State.ALIVE, node=name, epoch=epoch, life=epoch, incarnation=0, agents=agents, site=site)
         self.members = MemberTable(rng, config.reclaim_s)
         self.news = GossipQueue()
         self.awareness = LocalHealth(config.max_health if config.local_health else 0)
@@ -121,6 +121,10 @@ class MemberStates:
                 if word is held or word.rank < held.rank:
                     continue
                 if word.rank == held.rank:
+                    if word.site and not held.site and word.node == source and word.state is State.ALIVE:
+                        # A node of an earlier release has forwarded this announcement without its site.
+                        member.word = member.alive = word
+                        self._notify(ChangeKind.CHANGED, member, "it has announced its site")
                     suspicion = member.suspicion
                     if suspicion is None or suspicion.accusers.issuperset(word.by):
                         continue
@@ -349,7 +353,7 @@ class MemberStates:
             return
         self.over = True
         why = f"another node named {self.name!r} has started later: epoch {word.epoch}"
-        self.out.append(Notify(ChangeKind.SUPERSEDED, self.own, self.own.agents, why))
+        self.out.append(Notify(ChangeKind.SUPERSEDED, self.own, self.own.agents, why, self.own.site))
 
     def _speak(self, life: int, incarnation: int, agents: tuple[AgentEntry, ...]) -> None:
         self.own = Word(
@@ -359,6 +363,7 @@ class MemberStates:
             life=life,
             incarnation=incarnation,
             agents=agents,
+            site=self.own.site,
         )
         self.news.put(self.own)
 
@@ -372,4 +377,4 @@ class MemberStates:
         self.send(node, PacketKind.GOSSIP, 0, "", (word,))
 
     def _notify(self, kind: ChangeKind, member: MemberRecord, reason: str) -> None:
-        self.out.append(Notify(kind, member.word, member.agents, reason))
+        self.out.append(Notify(kind, member.word, member.agents, reason, member.site))

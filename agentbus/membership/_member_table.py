@@ -49,6 +49,11 @@ class MemberRecord:
         """The agents that the node is known to host."""
         return self.alive.agents if self.alive is not None else ()
 
+    @property
+    def site(self) -> str:
+        """The site that the node has announced."""
+        return self.alive.site if self.alive is not None else ""
+
 
 class MemberTable:
     """The records of all other nodes.

@@ -61,6 +61,7 @@ class Word:
             or when its agents change.
         by: The sorted names of the accusers, for `SUSPECT` and `FAILED`.
         agents: The agents that the node hosts, for `ALIVE`.
+        site: The node's site, for `ALIVE`.
         rank: The key that orders all updates about this name.
         size: An upper estimate of the wire size in bytes.
     """
@@ -72,13 +73,14 @@ class Word:
     incarnation: int
     by: tuple[str, ...] = ()
     agents: tuple[AgentEntry, ...] = ()
+    site: str = ""
     rank: tuple[int, int, int] = field(init=False, compare=False, repr=False)
     size: int = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rank", (self.life, self.incarnation, int(self.state)))
         texts = sum(2 + len(text) for text in self.by)
-        size = OVERHEAD + len(self.node) + texts + sum(agent.size for agent in self.agents)
+        size = OVERHEAD + len(self.node) + len(self.site) + texts + sum(agent.size for agent in self.agents)
         object.__setattr__(self, "size", size)
 
 
@@ -158,12 +160,14 @@ class Notify(NamedTuple):
         word: The latest accepted update about the node.
         agents: The agents that the node is known to host.
         reason: A readable explanation.
+        site: The node's site.
     """
 
     kind: ChangeKind
     word: Word
     agents: tuple[AgentEntry, ...]
     reason: str
+    site: str = ""
 
 
 Effect = Send | Broadcast | Notify

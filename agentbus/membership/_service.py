@@ -24,13 +24,14 @@ from ..faults import (
     PeerEvent,
     PeerEventKind,
 )
+from ..messaging._site_placement import site_of
 from ..peers import Peer, PeerId, PeerView
 from ._codec import Gossip, Join, MembersReply, MembersRequest, decode, decode_join, encode, encode_join, encode_members
 from ._config import MembershipConfig, lan
 from ._machine import Swim
 from ._member_states import MemberStates
 from ._member_table import MemberRecord
-from ._model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send, Word
+from ._model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send
 
 PATIENCE_S = 0.1
 """The longest wait in one tick, which also bounds the time that the agent needs to stop."""
@@ -99,7 +100,7 @@ class Membership(Agent):
             packet_bytes=packet_bytes,
             agents_bytes=min(self.config.agents_bytes, packet_bytes - 512),
         )
-        self._swim = Swim(ctx.node, ctx.epoch, config, ctx.rng, ctx.now())
+        self._swim = Swim(ctx.node, ctx.epoch, config, ctx.rng, ctx.now(), site=site_of(ctx.transport))
         if self._view is not None:
             self._view.show(self._swim.beliefs)
 
@@ -165,7 +166,7 @@ class Membership(Agent):
     async def tell_members(self, request: MembersRequest, ctx: Context) -> MembersReply:
         """Answers with this node's table of members."""
         beliefs = self.machine.beliefs
-        words = [beliefs.own, *(_with_agents(member.word, member.agents) for member in beliefs.members)]
+        words = [beliefs.own, *(replace(member.word, agents=member.agents, site=member.site) for member in beliefs.members)]
         return encode_members(ctx.node, beliefs.awareness.score, beliefs.freeze.frozen(ctx.now()), words)
 
     # -- effects ---------------------------------------------------------------------------------------------------
@@ -206,6 +207,7 @@ class Membership(Agent):
                 incarnation=word.incarnation,
                 agents=[agent.name for agent in change.agents],
                 reason=change.reason,
+                site=change.site,
             )
             await ctx.publish(event, topic=ctx.node)
         fault = self._fault_of(change)
@@ -240,10 +242,6 @@ class Membership(Agent):
         self.machine.handle(Describe(tuple(entries)), now)
 
 
-def _with_agents(word: Word, agents: tuple[AgentEntry, ...]) -> Word:
-    return replace(word, agents=agents)
-
-
 class MembershipView:
     """A `PeerView` of this node's current agents and the last announced agents of all other live nodes.
 
@@ -274,7 +272,7 @@ class MembershipView:
         """
         own = self.local.alive()
         if self._alive is None or own is not self._own or not isinstance(own, tuple):
-            self._own, self._alive = own, tuple(sorted([*own, *self._remote()], key=_place))
+            self._own, self._alive = own, tuple(sorted([*map(self._at_own_site, own), *self._remote()], key=_place))
         return self._alive
 
     def get(self, name: str) -> Peer | None:
@@ -283,11 +281,15 @@ class MembershipView:
         own, other = self.local.get(name), self._best.get(name)
         if own is None or (other is not None and other.id.epoch > own.id.epoch):
             return other
-        return own
+        return self._at_own_site(own)
 
     def nodes(self) -> Sequence[str]:
         """The names of the other nodes believed alive."""
         return [] if self._beliefs is None else sorted(self._beliefs.members.living)
+
+    def _at_own_site(self, peer: Peer) -> Peer:
+        site = self._beliefs.own.site if self._beliefs is not None else ""
+        return replace(peer, site=site) if site else peer
 
     def _remote(self) -> list[Peer]:
         if self._others is None:
@@ -304,6 +306,6 @@ def _place(peer: Peer) -> tuple[str, int]:
 
 def _peers(member: MemberRecord) -> list[Peer]:
     return [
-        Peer(id=PeerId(agent.name, member.word.epoch), node=member.name, answers=agent.answers, tags=agent.tags)
+        Peer(id=PeerId(agent.name, member.word.epoch), node=member.name, answers=agent.answers, tags=agent.tags, site=member.site)
         for agent in member.agents
     ]

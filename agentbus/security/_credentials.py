@@ -57,6 +57,7 @@ class RealmFile:
         issued_s: When the operator signed the account that this data comes from, in seconds since 1970. Members reject
             older data.
         former: Replaced signing keys, for verifying durable events that were signed earlier.
+        sites: The realm's sites, each with the seconds for which its identities must outlast a broken uplink.
 
     Raises:
         ConfigurationError: A key or a name is not valid.
@@ -72,6 +73,7 @@ class RealmFile:
     tls_first: bool = True
     issued_s: int = 0
     former: Sequence[FormerIssuer] = ()
+    sites: Mapping[str, int] = field(default_factory=dict[str, int])
 
     def __post_init__(self) -> None:
         check_name(self.realm, "realm")
@@ -114,6 +116,7 @@ class RealmFile:
             "tls_first": self.tls_first,
             "issued_s": self.issued_s,
             "former": [[former.key, former.role, former.until_s] for former in self.former],
+            **({"sites": dict(self.sites)} if self.sites else {}),
         }
 
     @classmethod
@@ -131,6 +134,7 @@ class RealmFile:
                 tls_first=bool(told.get("tls_first", True)),
                 issued_s=int(told.get("issued_s", 0)),
                 former=former_of(told.get("former", ())),
+                sites={str(name): int(alone_s) for name, alone_s in told.get("sites", {}).items()},
             )
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise ConfigurationError(f"not a realm: {type(error).__name__}: {error}") from None

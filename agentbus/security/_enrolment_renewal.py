@@ -2,6 +2,9 @@
 
 An enrolment is accepted only if it is for this key and node, and if the realm's operator has authorized its issuer. A
 failed renewal is logged and retried.
+
+At a site, an enrolment is longer by the time for which the site must work without its uplink. The renewal schedule
+leaves that reserve out, so the whole reserve remains whenever the uplink breaks.
 """
 
 from __future__ import annotations
@@ -109,6 +112,11 @@ class CredentialsHolder(Protocol):
 
     credentials: Credentials
 
+    @property
+    def site(self) -> str:
+        """The site at which the node is connected, or an empty string at the hub or without sites."""
+        ...
+
     def found(self) -> Credentials | None:
         """Return newer credentials that another program has stored, or None."""
         ...
@@ -132,6 +140,7 @@ async def join(
     *,
     valid_s: int = 0,
     on_puzzle: Callable[[Challenge], None] = lambda puzzle: None,
+    site: str = "",
 ) -> Credentials:
     """Enroll a key through a node that is connected as the realm's joiner, with a proof of work if one is demanded.
 
@@ -142,6 +151,7 @@ async def join(
         now_s: Seconds since 1970.
         valid_s: The validity to ask for, in seconds. With 0, the enroller decides.
         on_puzzle: Called with each puzzle before it is solved.
+        site: The site at which the node will run.
 
     Raises:
         Refused: The enroller does not admit the newcomer, or the puzzle is too hard.
@@ -153,7 +163,7 @@ async def join(
     realm, solution, began_s = joiner.realm.realm, b"", monotonic()
     for _ in range(MAX_PUZZLES):
         at_s = now_s + monotonic() - began_s
-        wish = _wish(wanted, realm, at_s, valid_s)
+        wish = _wish(wanted, realm, at_s, valid_s, site)
         proofs = showing.proofs(application_of(encode_wish(wish)), solution)
         request = encode_request(wish, pair, NEWCOMER, encode_proofs(proofs))
         grant = await _asked(speaker, request)
@@ -185,20 +195,20 @@ async def _asked(speaker: Speaker, request: EnrolmentRequest) -> EnrolmentGrant:
 
 async def renewed(
     speaker: Speaker, held: Credentials, now_s: float, *, fresh: KeyPair | None = None, valid_s: int = 0,
-    timeout_s: float = 5.0,
+    timeout_s: float = 5.0, site: str = "",
 ) -> Credentials:  # fmt: skip
     """Renew an enrolment, for the key `fresh` if it is given. Raises the same errors as `join`."""
     enrolled = held.enrolled
     pair = fresh or held.pair
     wanted = Wanted(key=pair.key, node=enrolled.node, role=enrolled.role, names=enrolled.names, jobs=enrolled.jobs)
-    wish = _wish(wanted, enrolled.realm, now_s, valid_s)
+    wish = _wish(wanted, enrolled.realm, now_s, valid_s, site)
     request = encode_request(wish, pair, RENEWAL, held.enrolment, held.pair if fresh is not None else None)
     grant = await speaker.request(request, EnrolmentGrant, timeout_s=timeout_s)
     return _granted(grant, request.wish, pair, held, wanted, now_s)
 
 
-def _wish(wanted: Wanted, realm: str, now_s: float, valid_s: int) -> Wish:
-    return Wish(wanted=wanted, realm=realm, asked_s=int(now_s), valid_s=valid_s, nonce=os.urandom(NONCE_BYTES))
+def _wish(wanted: Wanted, realm: str, now_s: float, valid_s: int, site: str) -> Wish:
+    return Wish(wanted=wanted, realm=realm, asked_s=int(now_s), valid_s=valid_s, nonce=os.urandom(NONCE_BYTES), site=site)
 
 
 def _granted(
@@ -280,12 +290,18 @@ class Renewal:
 
     def due_s(self) -> float:
         """Return the time of the next renewal, in seconds since 1970."""
-        enrolled = self._holder.credentials.enrolled
-        validity = enrolled.expires_s - enrolled.issued_s
-        return enrolled.issued_s + validity * (self._config.at - self._rng.uniform(0.0, self._config.jitter))
+        share = self._config.at - self._rng.uniform(0.0, self._config.jitter)
+        return self._holder.credentials.enrolled.issued_s + max(0, self._period_s()) * share
+
+    def _period_s(self) -> int:
+        """Return the validity without the site's reserve. It is not positive if the reserve is still missing."""
+        held = self._holder.credentials
+        return held.enrolled.expires_s - held.enrolled.issued_s - held.realm.sites.get(self._holder.site, 0)
 
     async def _run(self, speaker: Speaker) -> None:
-        due_s = self.due_s()
+        # The site may have been added after the enrolment. A renewal brings its reserve.
+        site = self._holder.site
+        due_s = 0.0 if site and site not in self._holder.credentials.realm.sites else self.due_s()
         while True:
             left_s = due_s - self._clock()
             if left_s <= 0:
@@ -316,8 +332,8 @@ class Renewal:
         expired.
         """
         config = self._config
-        enrolled = self._holder.credentials.enrolled
-        longest = max(config.retry_s, (enrolled.expires_s - enrolled.issued_s) / 10)
+        period_s = self._period_s()
+        longest = max(config.retry_s, period_s / 10 if period_s > 0 else COME_BACK_S)
         for step in count():
             held = self._holder.credentials
             left_s = held.enrolled.expires_s - self._clock()
@@ -328,7 +344,7 @@ class Renewal:
                 # A node with an expired enrolment cannot connect, so it must use its re-entry credentials.
                 if left_s > 0:
                     fresh = await renewed(
-                        speaker, held, self._clock(), valid_s=config.valid_s, timeout_s=config.timeout_s
+                        speaker, held, self._clock(), valid_s=config.valid_s, timeout_s=config.timeout_s, site=self._holder.site
                     )
                 else:
                     longest = min(longest, COME_BACK_S)

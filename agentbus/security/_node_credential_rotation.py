@@ -21,6 +21,7 @@ from typing import Self
 
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
+from ..messaging._site_placement import HUB, site_of
 from ..runtime._node import Node
 from ..transports.nats._transport import Endpoint, NatsTransport
 from ._credentials import Credentials, trusting
@@ -84,6 +85,7 @@ class Identity:
         self._clock = clock
         self._wire = wire
         self._transport: NatsTransport | None = None
+        self._url: str | None = None
         self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
         self._valid_s = renewal.valid_s if renewal is not None else 0
 
@@ -115,6 +117,12 @@ class Identity:
         return self.credentials.realm.realm
 
     @property
+    def site(self) -> str:
+        """The site at which the node is connected. It is empty at the hub, and in a realm without sites."""
+        domain = site_of(self._transport) if self._transport is not None else ""
+        return "" if domain == HUB else domain
+
+    @property
     def hears_all(self) -> bool:
         """Whether the node's role may subscribe to the requests for all agents."""
         return self.credentials.enrolled.role in ANSWERERS
@@ -140,12 +148,15 @@ class Identity:
         Raises:
             ConfigurationError: The URL is not a NATS URL.
         """
-        role = self.credentials.enrolled.role
+        role, realm = self.credentials.enrolled.role, self.credentials.realm
+        self._url = url
+        # Uplinks do not carry the marked inboxes, so a site cannot read what the hub's streams send to the hub's nodes.
+        at_hub = bool(realm.sites) and (url is None or {*url.split(",")} <= {*realm.urls})
         self._transport = self._wire(
             url or self.credentials.realm.url,
             name=self.node,
             tls=trusting(self.credentials.realm),
-            inbox_prefix=f"{self.realm}.in.{self.node}.own",
+            inbox_prefix=f"{self.realm}.in.{self.node}.own" + (f".{HUB}" if at_hub else ""),
             resolve=lambda: self._endpoint(url),
             restricted=True,
             makes_streams=role in MAKERS,
@@ -201,6 +212,8 @@ class Identity:
     async def come_back(self) -> Credentials:
         """Get a new enrolment after the old one has expired, and return the credentials.
 
+        The request goes through the URL that the node itself uses.
+
         Raises:
             Unauthorized, Refused: It is too late for a renewal.
             NotConnected, NoResponders, DeadlineExceeded: No enroller answers.
@@ -209,8 +222,9 @@ class Identity:
         asking = held.asking
         if asking is None or asking.enrolled.expires_s <= self._clock():
             raise self._expired()
-        async with Node(identity=Identity(asking, clock=self._clock, wire=self._wire)) as node:
-            return await renewed(node, held, self._clock(), valid_s=self._valid_s)
+        reentering = Identity(asking, clock=self._clock, wire=self._wire)
+        async with Node(self._url, identity=reentering) as node:
+            return await renewed(node, held, self._clock(), valid_s=self._valid_s, site=reentering.site)
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
         """Decrypt a content key that was encrypted for a group.

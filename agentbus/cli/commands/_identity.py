@@ -27,7 +27,7 @@ from agentbus.runtime._node import Node
 from .._common_options import Subcommand, add_subcommands, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
-from ._realm._server_sync import pushed, take_over
+from ._realm._server_sync import pushed, sites_waiting, take_over
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import Credentials
@@ -240,6 +240,12 @@ def _enroll_words(parser: ArgumentParser) -> None:
         metavar="TIME",
         help="how long the enrolment is valid (default: 3600 s)",
     )
+    parser.add_argument(
+        "--site",
+        default="",
+        metavar="NAME",
+        help="the site at which the node will run; the site's --alone time is added to the validity",
+    )
     parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="enroll locally, using the realm in this folder")
     parser.add_argument(
         "--joiner", type=Path, metavar="FILE", help="enroll over the network, using the realm's joiner.id file"
@@ -301,10 +307,14 @@ def _enroll(arguments: Namespace) -> int:
 
         realm = RealmFolder(arguments.realm_dir)
         realm.check(wanted)
+        if arguments.site and arguments.site not in realm.public.sites:
+            raise ConfigurationError(f"the realm has no site {arguments.site!r}. Add it with agentbus site add.")
         keep()
-        made = realm.enroll(pair, wanted, int(time()), arguments.valid)
+        made = realm.enroll(pair, wanted, int(time()), arguments.valid + realm.public.sites.get(arguments.site, 0))
     else:
         made = _joined(arguments, pair, wanted, keep)
+        if arguments.site and arguments.site not in made.realm.sites:
+            note(f"warning: the realm has no site {arguments.site!r}, so the identity has the usual validity")
     made.save(arguments.file)
     if made_here:
         pending.unlink()
@@ -366,7 +376,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
 
     async def ask() -> Credentials:
         async with Node(identity=Identity(joiner)) as node:
-            return await join(node, joiner, pair, wanted, showing, time(), valid_s=arguments.valid, on_puzzle=tell_of)
+            return await join(node, joiner, pair, wanted, showing, time(), valid_s=arguments.valid, on_puzzle=tell_of, site=arguments.site)
 
     return asyncio.run(ask())
 
@@ -429,7 +439,8 @@ def _revoke(arguments: Namespace) -> int:
     there = not arguments.no_push and take_over(realm, now_s)
     jwt = realm.revoke(users[0], now_s, *users[1:])
     told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
-    tell(arguments, {"revoked": users[0], "former_keys": users[1:], "told": told})
+    waiting = {"sites_waiting": sites_waiting(realm, users, now_s, pushed=bool(told))} if realm.state.sites else {}
+    tell(arguments, {"revoked": users[0], "former_keys": users[1:], "told": told, **waiting})
     return 0
 
 

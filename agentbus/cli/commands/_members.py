@@ -51,16 +51,18 @@ def execute(arguments: Namespace) -> int:
 async def show(arguments: Namespace) -> None:
     """Show the membership table once, or repeatedly with ``--watch``."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        with LiveTable(COLUMNS, NUMBERS, live=arguments.watch) as screen:
+        words = await _ask(link, arguments)
+        columns = (*COLUMNS, "SITE") if any(word.site for word in words) else COLUMNS
+        with LiveTable(columns, NUMBERS, live=arguments.watch) as screen:
             while True:
-                words = await _ask(link, arguments)
                 if arguments.json:
                     screen.records(map(_as_json, words))
                 else:
-                    screen.rows([_row(word) for word in words])
+                    screen.rows([_row(word)[: len(columns)] for word in words])
                 if not arguments.watch:
                     return
                 await asyncio.sleep(WATCH_S)
+                words = await _ask(link, arguments)
 
 
 async def _ask(link: CommandConnection, arguments: Namespace) -> tuple[Word, ...]:
@@ -98,6 +100,7 @@ def _row(word: Word) -> list[str]:
         str(word.incarnation),
         ",".join(agent.name for agent in word.agents),
         ",".join(word.by),
+        word.site,
     ]
 
 
@@ -110,4 +113,5 @@ def _as_json(word: Word) -> dict[str, Any]:
         "incarnation": word.incarnation,
         "agents": [agent.name for agent in word.agents],
         "accused_by": list(word.by),
+        **({"site": word.site} if word.site else {}),
     }

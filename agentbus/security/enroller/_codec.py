@@ -55,13 +55,14 @@ def encode_wish(wish: Wish) -> bytes:
         asked_s=wish.asked_s,
         valid_s=wish.valid_s,
         nonce=wish.nonce,
+        site=wish.site,
     ).SerializeToString(deterministic=True)
 
 
 def application_of(body: bytes) -> bytes:
-    """Return the part of a wish that proofs refer to, which excludes the times and the nonce. Raises `DecodeError`."""
+    """Return the part of a wish that proofs refer to, which excludes times, nonce and site. Raises `DecodeError`."""
     told = EnrolmentWish.FromString(body)
-    for name in ("asked_s", "valid_s", "nonce"):
+    for name in ("asked_s", "valid_s", "nonce", "site"):
         told.ClearField(name)
     return told.SerializeToString(deterministic=True)
 
@@ -136,7 +137,7 @@ def decode_request(message: EnrolmentRequest) -> Request:
         proofs = _decode_proofs(message.proof) if message.admission == NEWCOMER else Proofs()
     except (DecodeError, ConfigurationError) as error:
         raise Unauthorized(f"not an enrolment request: {error}") from None
-    wish = Wish(wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce)
+    wish = Wish(wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce, site=told.site)
     return Request(
         wish=wish,
         body=message.wish,

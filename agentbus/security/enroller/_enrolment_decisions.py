@@ -235,7 +235,7 @@ class EnrolmentDecider:
             )
         if wish.nonce in self._nonces:
             raise Refused("this request was made before. Send a new request.")
-        valid_s = min(wish.valid_s or self._valid_s, self._valid_s)
+        valid_s = min(wish.valid_s or self._valid_s, self._valid_s) + standing.public.sites.get(wish.site, 0)
         until_s = int(now_s) + valid_s
 
         # Step 2: handle a renewal. No policy applies, because the old enrolment proves that the node was admitted.

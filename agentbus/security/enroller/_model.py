@@ -23,6 +23,7 @@ class Wish:
         asked_s: The time of the request by the requester's clock, in seconds since 1970.
         valid_s: The requested validity in seconds. With 0, the enroller grants its maximum.
         nonce: 16 random bytes.
+        site: The site at which the node runs, or an empty string.
     """
 
     wanted: Wanted
@@ -30,6 +31,7 @@ class Wish:
     asked_s: int
     valid_s: int
     nonce: bytes
+    site: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,6 +27,7 @@ from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed,
 from ...messaging._durable_stream_monitor import StreamMonitor
 from ...messaging._durable_streams import DurableStreams, content_spec
 from ...messaging._realm_event_history import history_spec
+from ...messaging._site_placement import HUB, site_of
 from ...transports._interface import StreamLimits
 from .._credentials import read_secret
 from .._enrolment_signatures import Issuers
@@ -38,11 +39,11 @@ from ..realm._admission_config import read_demands
 from ..realm._identity_issuer import REENTRY_S, VALID_S
 from ..realm._jwt import decode, revocations
 from ..realm._operator_folder import ACCOUNT_JWT, JOIN_KEY, signing_key
-from ..realm._permissions import Layout
 from ..realm._registry_file import BOOKS, RegistryFile, open_books, read_books
 from ..realm._state_file import REALM, read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy, policy_of
+from ._site_provisioning import SiteProvisioner, set_up_hub
 from ._stream_specs import BUCKET_BYTES, stream_specs
 from ._voter_set_publisher import VoterSetPublisher, with_seats
 
@@ -53,6 +54,8 @@ REPAIR_S = 2.0
 """Seconds between two checks whether the newest voter set is still stored."""
 CONTENT_S = 60.0
 """Seconds between two attempts to create the stream for large durable events."""
+SITES_S = 5.0
+"""Seconds between two checks whether the sites have their streams."""
 
 
 class Enroller(Agent):
@@ -92,7 +95,8 @@ class Enroller(Agent):
         self._state = read_state(self._folder)
         self._given_limits = streams
         self._bucket_bytes = bucket_bytes
-        self._made: tuple[Layout, int] | None = None
+        self._made: object = None
+        self._sites = SiteProvisioner()
         policy = (
             policy_of(read_demands(self._folder), self._join_key, os.urandom(32))
             if admission is None
@@ -179,8 +183,15 @@ class Enroller(Agent):
     @every(REPAIR_S)
     async def follow_layout(self, ctx: Context) -> None:
         """Creates the streams of buckets, jobs and ledgers that the operator has added to the realm."""
-        if (self._state.layout, self._state.servers) != self._made:
+        if self._wanted_streams(ctx) != self._made:
             await self._ensure_streams(ctx)
+
+    @every(SITES_S, immediately=True)
+    async def provision_sites(self, ctx: Context) -> None:
+        """Create the streams of each site that has lost them, or that has new buckets."""
+        if self._is_hub(ctx):
+            for site, error in (await self._sites.check(ctx.transport, self._state)).items():
+                ctx.log.warning("the streams of a site could not be created", site=site, error=str(error))
 
     @every(CONTENT_S)
     async def make_content_stream(self, ctx: Context) -> None:
@@ -190,11 +201,21 @@ class Enroller(Agent):
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
+    def _is_hub(self, ctx: Context) -> bool:
+        """Return whether the realm is a hub, and its servers have been restarted since it became one."""
+        return bool(self._state.uplinks) and site_of(ctx.transport) == HUB
+
+    def _wanted_streams(self, ctx: Context) -> object:
+        """Return a value that changes whenever the realm needs other streams."""
+        return self._state.layout, self._state.servers, self._is_hub(ctx), sorted(self._state.sites)
+
     async def _ensure_streams(self, ctx: Context) -> None:
-        state = self._state
+        state, wanted = self._state, self._wanted_streams(ctx)
+        if self._is_hub(ctx):
+            await set_up_hub(ctx.transport, state, self._limits())
         for spec in stream_specs(state, self._limits(), self._bucket_bytes):
             await ctx.transport.ensure_stream(spec)
-        self._made = state.layout, state.servers
+        self._made = wanted
         await self._ensure_content(ctx)
         with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
             await ctx.transport.ensure_stream(history_spec(state.public.realm, self._limits().replicas))

@@ -12,12 +12,15 @@ from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._jwt import AccountLimits, account_claims, encode, operator_claims, system_user_claims
 from ._permissions import exports_of, imports_of, permissions
+from ._site_permissions import with_sites
 from ._state_file import RealmState
 
 MOVE_S = 86400
 """Validity in seconds of the user that migrates a realm's data into a cluster."""
 SYSTEM_S = 300
 """Validity in seconds of the system account's user, with which the operator's commands reach the servers."""
+FOR_EVER_S = (1 << 32) - 1
+"""The time up to which everything issued to a revoked key is void: the year 2106."""
 OfflineKeys = Callable[[str, Kind], KeyPair]
 """Loads a key of the folder ``offline/`` by its name and kind."""
 
@@ -25,13 +28,14 @@ OfflineKeys = Callable[[str, Kind], KeyPair]
 def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> str:
     """Sign the users' account, with the roles' signing keys, their permissions and the revocations."""
     public = state.public
-    allowed = permissions(state.layout)
+    allowed = with_sites(state.layout) if state.uplinks else permissions(state.layout)
     scopes = [(key, role, allowed[role]) for role, keys in public.roles.items() for key in keys]
-    nothing_stored = AccountLimits(disk_bytes=0, memory_bytes=0)
-    imports = imports_of(public.realm, offline("streams", Kind.ACCOUNT).public)
+    nothing_stored = AccountLimits(disk_bytes=0, memory_bytes=0, leaves=_leaves(state))
+    imports = imports_of(public.realm, offline("streams", Kind.ACCOUNT).public, domains=bool(state.uplinks))
+    revoked = {**state.revoked, **_former_sites(state)}
     former = [(former.key, former.role, former.until_s) for former in public.former]
     claims = account_claims(
-        public.account, public.realm, nothing_stored, scopes, state.revoked, former, imports=imports
+        public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports
     )
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
 
@@ -40,10 +44,25 @@ def streams_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int, *, 
     """Sign the streams' account. See `RealmFolder.accounts` for `servers` and `connections`."""
     realm = state.public.realm
     room = state.disk_bytes * (servers or state.servers)  # Each replica of a stream counts.
-    limits = AccountLimits(connections=connections, disk_bytes=room, memory_bytes=256 << 20)
+    limits = AccountLimits(connections=connections, disk_bytes=room, memory_bytes=256 << 20, leaves=_leaves(state))
     key = offline("streams", Kind.ACCOUNT).public
-    claims = account_claims(key, f"{realm}-streams", limits, exports=exports_of(realm))
+    claims = account_claims(key, f"{realm}-streams", limits, revoked=_former_sites(state), exports=exports_of(realm, domains=bool(state.uplinks)))
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
+
+
+def system_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> str:
+    """Sign the system account."""
+    limits = AccountLimits(disk_bytes=0, memory_bytes=0, leaves=_leaves(state))
+    claims = account_claims(state.public.system_account, "SYS", limits, revoked=_former_sites(state))
+    return encode(claims, offline("operator", Kind.OPERATOR), now_s)
+
+
+def _leaves(state: RealmState) -> int:
+    return -1 if state.uplinks else 0
+
+
+def _former_sites(state: RealmState) -> dict[str, int]:
+    return dict.fromkeys(state.former_sites, FOR_EVER_S)
 
 
 def accounts_config(
@@ -52,14 +71,13 @@ def accounts_config(
     """Return the text of ``accounts.conf``, which also holds the JWTs of the operator and the system account."""
     public = state.public
     operator = offline("operator", Kind.OPERATOR)
-    system = account_claims(public.system_account, "SYS", AccountLimits(disk_bytes=0, memory_bytes=0))
     own = operator_claims(public.operator, f"{public.realm}-operator", public.system_account)
     jwts = {
         public.account: users_jwt,
-        public.system_account: encode(system, operator, now_s),
+        public.system_account: system_account_jwt(state, offline, now_s),
         offline("streams", Kind.ACCOUNT).public: streams_jwt,
     }
-    return server_files.accounts(encode(own, operator, state.made_s), public.system_account, jwts, full=full)
+    return server_files.accounts(encode(own, operator, state.made_s), public.system_account, jwts, full=full, sites=bool(state.uplinks))
 
 
 def temporary_user(account: KeyPair, now_s: int, valid_s: int) -> tuple[KeyPair, str]:

@@ -48,10 +48,10 @@ def authority(realm: str, now: datetime) -> tuple[str, str]:
     return certificate.public_bytes(Encoding.PEM).decode(), _secret(key)
 
 
-def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime) -> tuple[str, str]:
+def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime, *, routes: bool = True) -> tuple[str, str]:
     """Issue a server certificate for these hosts, and return it with its secret key in PEM format.
 
-    The certificate is also valid for both ends of the routes between servers. Raises `ConfigurationError`.
+    With `routes`, the certificate also admits its holder to the realm's cluster. Raises `ConfigurationError`.
     """
     try:
         issuer = x509.load_pem_x509_certificate(ca.encode())
@@ -64,6 +64,7 @@ def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime
         raise ConfigurationError(
             "the realm's authority does not have an elliptic-curve key, as agentbus realm init creates it"
         )
+    uses = [ExtendedKeyUsageOID.SERVER_AUTH, *([ExtendedKeyUsageOID.CLIENT_AUTH] if routes else [])]
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = (
         _dated(x509.CertificateBuilder(), now, SERVER_DAYS)
@@ -74,7 +75,7 @@ def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs=False), critical=True)
         .add_extension(
-            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False
+            x509.ExtendedKeyUsage(uses), critical=False
         )
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

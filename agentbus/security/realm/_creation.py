@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ...errors import ConfigurationError
+from ...messaging._site_server_config import join_address
 from .._credentials import RealmFile, write_secret
 from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
@@ -18,7 +19,7 @@ from ._identity_issuer import LONGEST_S, Wanted
 from ._operator_folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
 from ._permissions import ROLES, Layout
 from ._server_config import ServerLimits
-from ._server_folders import address, hosts_of_servers
+from ._server_folders import hosts_of_servers
 from ._state_file import REALM, RealmState
 
 _README = """The keys of this realm's operator, of its accounts and of its certificate authority.
@@ -84,7 +85,7 @@ def create(
         account=account.public,
         system_account=system.public,
         roles={role: (signing_key(folder / "enroller", role).public,) for role in ROLES},
-        urls=tuple(f"tls://{address(host, at)}" for host, at in zip(each, numbers, strict=False)),
+        urls=tuple(f"tls://{join_address(host, at)}" for host, at in zip(each, numbers, strict=False)),
         ca=ca,
     )
     limits = limits or ServerLimits()
@@ -98,7 +99,7 @@ def create(
             limits=limits,
             cluster=layout.realm if servers > 1 else "",
             cluster_port=routes[number],
-            routes=[address(host, at) for host, at in zip(each, routes, strict=False)],
+            routes=[join_address(host, at) for host, at in zip(each, routes, strict=False)],
             log=log,
         )
         write_secret(where / "server.conf", text)

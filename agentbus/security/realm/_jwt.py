@@ -76,6 +76,7 @@ class AccountLimits:
         disk_bytes, memory_bytes: The space for streams, including all replicas. If both are 0, JetStream is disabled.
         streams, consumers: The numbers of streams and consumers.
         payload: The size of a message in bytes.
+        leaves: The number of leaf connections.
     """
 
     connections: int = -1
@@ -84,6 +85,7 @@ class AccountLimits:
     streams: int = -1
     consumers: int = -1
     payload: int = -1
+    leaves: int = 0
 
 
 def account_claims(
@@ -123,7 +125,7 @@ def account_claims(
                 "exports": -1,
                 "wildcards": True,
                 "conn": limits.connections,
-                "leaf": 0,
+                "leaf": limits.leaves,
                 "mem_storage": limits.memory_bytes,
                 "disk_storage": limits.disk_bytes,
                 "streams": limits.streams,
@@ -162,6 +164,12 @@ def system_user_claims(user: str, name: str, expires_s: int) -> dict[str, Any]:
         "payload": -1,
     }
     return {"name": name, "sub": user, "nats": nats, "exp": expires_s}
+
+
+def leaf_user_claims(user: str, name: str, permissions: Permissions) -> dict[str, Any]:
+    """The claims of a user that may only connect as a leaf node. The account's own key signs them."""
+    nats = {**_template(permissions), "allowed_connection_types": ["LEAFNODE"], "type": "user", "version": _VERSION}
+    return {"name": name, "sub": user, "nats": nats}
 
 
 def revocations(claims: Mapping[str, Any]) -> dict[str, int]:

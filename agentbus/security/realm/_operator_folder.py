@@ -6,6 +6,7 @@
     offline/              the keys of the operator, the accounts and the certificate authority
     servers/              the files for nats-server: accounts.conf, tls/, and a folder for each server
     enroller/             the enroller's files: a signing key for each role, the join key, admission rules, registry
+    sites/                a folder for the server of each site (see `_site_folders`)
     joiner.id             an identity that may only ask for an enrolment
 
 Secrets are files of mode 0600 in folders of mode 0700, and no server configuration holds a key. Only the operator's
@@ -30,7 +31,7 @@ from .._nkeys import KeyPair, Kind, key_of, public_nkey
 from ..electorate._codec import MAX_SEATS
 from ..electorate._model import VOTERS, Member
 from . import _server_config as server_files
-from ._account_jwts import MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
+from ._account_jwts import FOR_EVER_S, MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
 from ._certificates import hosts_of
 from ._identity_issuer import Wanted, issue_with_reentry
 from ._jwt import revocations, signing_keys
@@ -44,8 +45,6 @@ JOINER_S = 365 * 86400
 FORMER_S = 31 * 86400
 """Seconds for which a replaced signing key is remembered: longer than a durable frame is valid."""
 MAX_FORMER = 64
-FOR_EVER_S = (1 << 32) - 1
-"""The time up to which everything issued to a revoked key is void: the year 2106."""
 LOCK = "realm.lock"
 LOCK_S = 30.0
 """Seconds to wait for another command that uses the folder."""
@@ -111,6 +110,9 @@ class RealmFolder:
         text = self.accounts(jwt, now_s, full=state.servers > 1)
         told = json.dumps(state.as_json(), indent=1) + "\n"
         write_secret(self._servers.path / server_files.ACCOUNTS, text)
+        for site in state.sites:  # A copy of the site's folder that is made later starts with these revocations.
+            if (self.folder / "sites" / site).is_dir():
+                write_secret(self.folder / "sites" / site / server_files.ACCOUNTS, text)
         for folder in (self.enroller, self.folder):
             write_secret(folder / REALM, told)
         write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
@@ -137,7 +139,7 @@ class RealmFolder:
         return accounts_config(self.state, self.offline, now_s, users_jwt=jwt, streams_jwt=streams, full=full)
 
     @contextmanager
-    def _alone(self) -> Generator[None]:
+    def exclusive(self) -> Generator[None]:
         """Lock the folder against other processes, and reload `state`."""
         with locked(self.folder / LOCK, f"the realm in {self.folder}", LOCK_S):
             self.state = read_state(self.folder)
@@ -145,7 +147,7 @@ class RealmFolder:
 
     def sign_anew(self, now_s: int) -> str:
         """Regenerate the files derived from the realm's state, and return the account's new JWT."""
-        with self._alone():
+        with self.exclusive():
             return self.write(self.state, now_s)
 
     def revoke(self, user: str, now_s: int, *others: str) -> str:
@@ -155,13 +157,13 @@ class RealmFolder:
         """
         for each in (user, *others):
             key_of(each, Kind.USER)
-        with self._alone():
+        with self.exclusive():
             revoked = {**self.state.revoked, **dict.fromkeys((user, *others), FOR_EVER_S)}
             return self.write(replace(self.state, revoked=revoked), now_s)
 
     def change(self, layout: Layout, now_s: int) -> str:
         """Replaces the realm's buckets, jobs and ledgers; returns the account's new JWT."""
-        with self._alone():
+        with self.exclusive():
             return self.write(replace(self.state, layout=layout), now_s)
 
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
@@ -169,7 +171,7 @@ class RealmFolder:
 
         Raises `ConfigurationError` if this copy has missed a new signing key.
         """
-        with self._alone():
+        with self.exclusive():
             public, revoked = self.public, revocations(claims)
             known = {key for keys in public.roles.values() for key in keys} | {each.key for each in public.former}
             if claims["iat"] > public.issued_s and not {*signing_keys(claims)} <= known:
@@ -177,7 +179,7 @@ class RealmFolder:
                     f"{self.folder} is an old copy: the servers know newer signing keys. Use the folder in which "
                     "agentbus realm rotate was run last"
                 )
-            merged = {user: max(at, self.state.revoked.get(user, 0)) for user, at in revoked.items()}
+            merged = {user: max(at, self.state.revoked.get(user, 0)) for user, at in revoked.items() if user not in self.state.former_sites}
             if merged.keys() - self.state.revoked.keys():
                 self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
 
@@ -192,7 +194,7 @@ class RealmFolder:
             keep: Whether identities issued by the current key stay valid until they expire. If False, they are
                 disconnected, and nothing signed by an earlier key of the role is accepted, not even durable events.
         """
-        with self._alone():
+        with self.exclusive():
             return self._rotate(role, now_s, keep=keep)
 
     def _rotate(self, role: str, now_s: int, *, keep: bool) -> str:
@@ -247,25 +249,26 @@ class RealmFolder:
             hosts: New names or addresses for the servers, one for each or one for all. By default they do not change.
                 The certificate also keeps the former hosts, which enrolled nodes use until their renewal.
         """
-        ca_key = self._ca_key()
+        ca_key = self.ca_key()
         if hosts:
             self._move(hosts, now_s)
         return self._servers.renew_certificate(self.public.ca, ca_key, hosts, now_s)
 
-    def _ca_key(self) -> str:
+    def ca_key(self) -> str:
+        """Read the secret key of the certificate authority. Raises `ConfigurationError`."""
         return read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this command")
 
     def _move(self, hosts: Sequence[str], now_s: int) -> None:
         """Changes the names by which members, and the servers of a cluster, reach the servers."""
         each = hosts_of_servers(hosts, self.state.servers)
-        with self._alone():
+        with self.exclusive():
             urls = self._servers.set_hosts(each, self.public.urls)
             self.write(replace(self.state, public=replace(self.public, urls=urls)), now_s)
 
     def check_growth(self, servers: int, hosts: Sequence[str]) -> None:
         """Raises `ConfigurationError` if `grow` could not do this."""
         hosts_of_servers(hosts or [host_of(self.public.urls[0])], servers)
-        self._ca_key()
+        self.ca_key()
         hosts_of(self.certificate)
 
     def grow(self, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> None:
@@ -279,7 +282,7 @@ class RealmFolder:
         first = self.public.urls[0]
         each = hosts_of_servers(hosts or [host_of(first)], servers)
         urls = self._servers.form_cluster(self.public.realm, each, first, listen)
-        with self._alone():
+        with self.exclusive():
             self.write(replace(self.state, servers=servers, public=replace(self.public, urls=urls)), now_s)
         self.renew(now_s, each)
 

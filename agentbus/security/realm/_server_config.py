@@ -12,12 +12,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ...messaging._site_placement import HUB
+from ...messaging._site_server_config import PINGS, config_text, leaf_listener, server_name
 from ...transports.embedded._websocket_config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
 """The pings between the servers of a cluster. A hung server is dropped after about 6 s instead of nats-server's
 default of half a minute, so that its clients can be reached on other servers."""
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
+_SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")
 ACCOUNTS = "accounts.conf"
 """The part of a configuration that the operator's commands change: operator and accounts."""
 
@@ -42,15 +45,17 @@ class ServerLimits:
     disk_bytes: int = 8 << 30
 
 
-def accounts(operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool) -> str:
+def accounts(operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool, sites: bool = False) -> str:
     """The text of ``accounts.conf``.
 
     Args:
         jwts: The accounts' JWTs, by public key.
         full: Whether servers store pushed JWTs in a folder (a cluster), or hold them in memory only.
+        sites: Whether the realm has sites. Their servers compare the stored JWTs with the hub's JWTs every 2 s.
     """
-    resolver: object = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "1m"} if full else "MEMORY"
-    return _text(
+    stored = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "2s" if sites else "1m"}
+    resolver: object = stored if full or sites else "MEMORY"
+    return config_text(
         {
             "operator": operator_jwt,
             "system_account": system_account,
@@ -105,7 +110,7 @@ def server(
     if cluster:
         settings["cluster"] = _cluster(cluster, host, cluster_port, tls, routes)
     head = "# Written by agentbus realm init. Start it in this folder: nats-server -c server.conf\n"
-    return f"{head}include '../{ACCOUNTS}'\n{_text(settings)}"
+    return f"{head}include '../{ACCOUNTS}'\n{config_text(settings)}"
 
 
 def _cluster(name: str, host: str, port: int, tls: Mapping[str, Any], routes: Sequence[str]) -> dict[str, Any]:
@@ -125,7 +130,7 @@ def with_websocket(text: str, port: int, origins: Sequence[str] = ()) -> str:
     `text` is the content of ``server.conf``. Write the result to the same folder. Raises `ConfigurationError`.
     """
     settings = websocket(port, origins, host=listens(text)[0], tls=_CERTIFICATE)
-    return f"include 'server.conf'\n{_text({'websocket': settings})}"
+    return f"include 'server.conf'\n{config_text({'websocket': settings})}"
 
 
 def listens(text: str) -> tuple[str, int]:
@@ -167,14 +172,49 @@ def in_cluster(text: str, *, name: str, port: int, cluster: str, routes: Sequenc
     settings = _settings(text)
     tls = {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
     host = listen or settings["host"]
-    more = {
+    more: dict[str, Any] = {
         "server_name": name,
         "host": host,
         "port": port,
         "cluster": _cluster(cluster, host, port + 2000, tls, routes),
     }
-    kept = [line for line in text.splitlines(keepends=True) if line.partition(": ")[0] not in more]
-    return "".join(kept) + _text(more)
+    if leaves := settings.get("leafnodes"):
+        more["leafnodes"] = {**leaves, "port": leaves["port"] + port - settings["port"]}
+    return _replaced(text, more)
+
+
+def as_hub(text: str, host: str, port: int) -> str:
+    """Give a server's configuration the hub's JetStream domain, and a TLS port for sites that dial `host`."""
+    settings = _settings(text)
+    tls = {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
+    more = {
+        "jetstream": {**settings["jetstream"], "domain": HUB},
+        "leafnodes": {**leaf_listener(host, port), "tls": tls, "authorization": settings["authorization"]},
+    }
+    return _replaced(text, {**more, **PINGS})
+
+
+def as_site(hub_text: str, name: str, listen: str, port: int, remotes: Sequence[Mapping[str, Any]]) -> str:
+    """Return the configuration of a site's server. It has the hub's limits, and reads only files in its own folder."""
+    hub = _settings(hub_text)
+    own_files = {"cert_file": "tls/server.pem", "key_file": "tls/server.key", "ca_file": "tls/ca.pem"}
+    settings = {
+        "server_name": server_name(name),
+        "host": listen,
+        "port": port,
+        "tls": {**hub["tls"], **own_files},
+        "jetstream": {**hub["jetstream"], "store_dir": "./jetstream", "domain": name},
+        **{word: hub[word] for word in _SHARED_WITH_SITES if word in hub},
+        "leafnodes": {"remotes": list(remotes)},
+        **PINGS,
+    }
+    head = "# Written by agentbus site. Start it in this folder: nats-server -c server.conf\n"
+    return f"{head}include '{ACCOUNTS}'\n{config_text(settings)}"
+
+
+def _replaced(text: str, settings: Mapping[str, Any]) -> str:
+    kept = [line for line in text.splitlines(keepends=True) if line.partition(": ")[0] not in settings]
+    return "".join(kept) + config_text(settings)
 
 
 def with_hosts(text: str, hosts: Sequence[str]) -> str:
@@ -185,10 +225,5 @@ def with_hosts(text: str, hosts: Sequence[str]) -> str:
             cluster = json.loads(line.removeprefix("cluster: "))
             ports = [route.rpartition(":")[2] for route in cluster["routes"]]
             cluster["routes"] = [f"nats-route://{host}:{port}" for host, port in zip(hosts, ports, strict=True)]
-            lines[number] = _text({"cluster": cluster})
+            lines[number] = config_text({"cluster": cluster})
     return "".join(lines)
-
-
-def _text(settings: Mapping[str, Any]) -> str:
-    """Format settings as JSON values, which are valid in nats-server's configuration language."""
-    return "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ...errors import ConfigurationError
+from ...messaging._site_server_config import join_address
 from .._credentials import read_secret, write_secret
 from . import _server_config as server_files
 from ._certificates import check_host, end_of, hosts_of, server_certificate
@@ -39,9 +40,9 @@ class ServerFolders:
 
     def set_hosts(self, hosts: Sequence[str], urls: Sequence[str]) -> tuple[str, ...]:
         """Give each server a new host, and keep the ports of the current `urls`."""
-        changed = tuple(f"tls://{address(host, _port(url))}" for host, url in zip(hosts, urls, strict=True))
+        changed = tuple(f"tls://{join_address(host, _port(url))}" for host, url in zip(hosts, urls, strict=True))
         for number in range(1, len(hosts) + 1):
-            text = server_files.with_hosts(self._config(number), [*map(_bracketed, hosts)])
+            text = server_files.with_hosts(self.config(number), [*map(_bracketed, hosts)])
             write_secret(self.server(number) / "server.conf", text)
         return changed
 
@@ -49,23 +50,19 @@ class ServerFolders:
         """Derive a configuration for each host from the configuration of the single server at `url`."""
         port = _port(url)
         ports = [port + number if host == hosts[0] else port for number, host in enumerate(hosts)]
-        text = self._config(1)
-        routes = [address(host, at + 2000) for host, at in zip(hosts, ports, strict=True)]
+        text = self.config(1)
+        routes = [join_address(host, at + 2000) for host, at in zip(hosts, ports, strict=True)]
         for number, at in enumerate(ports, 1):
             self.server(number).mkdir(mode=0o700, exist_ok=True)
             member = server_files.in_cluster(
                 text, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=listen
             )
             write_secret(self.server(number) / "server.conf", member)
-        return tuple(f"tls://{address(host, at)}" for host, at in zip(hosts, ports, strict=True))
+        return tuple(f"tls://{join_address(host, at)}" for host, at in zip(hosts, ports, strict=True))
 
-    def _config(self, number: int) -> str:
+    def config(self, number: int) -> str:
+        """Read a server's configuration. Raises `ConfigurationError`."""
         return read_secret(self.server(number) / "server.conf", "agentbus realm init makes one")
-
-
-def address(host: str, port: int) -> str:
-    """Format ``HOST:PORT``, with brackets around an IPv6 address."""
-    return f"{_bracketed(host)}:{port}"
 
 
 def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:

@@ -23,7 +23,7 @@ from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, trusting
 from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
-from ._account_jwts import SYSTEM_S
+from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
 from ._identity_issuer import Wanted, issue
 from ._jwt import decode, revocations
@@ -46,14 +46,16 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
     """
     full = realm.state.servers > 1
     accounts = {realm.offline("streams", Kind.ACCOUNT).public: realm.streams_jwt(now_s)} if streams else {}
+    if streams and realm.state.former_sites:
+        accounts[realm.public.system_account] = system_account_jwt(realm.state, realm.offline, now_s)
     accounts[realm.public.account] = jwt
     if not full:
         await _enter(realm, now_s, timeout_s)
     answers: list[dict[str, Any]] = []
-    async with _system(realm, now_s, timeout_s) as transport:
+    async with system_connection(realm, now_s, timeout_s) as transport:
         for account, claims in accounts.items():
             subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{account}.CLAIMS.UPDATE"
-            answers += await _asked(transport, subject, claims.encode(), realm.state.servers, timeout_s)
+            answers += await ask(transport, subject, claims.encode(), realm.state.servers, timeout_s)
     taken: list[str] = []
     for answer in answers:
         told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
@@ -83,8 +85,8 @@ async def ask_servers(
 ) -> list[dict[str, dict[str, Any]]]:
     """Send each request of the system account to all servers. Returns the answers to each, by the server's name."""
     await _enter(realm, now_s, timeout_s)
-    async with _system(realm, now_s, timeout_s) as transport:
-        answers = [await _asked(transport, subject, b"", realm.state.servers, timeout_s) for subject in subjects]
+    async with system_connection(realm, now_s, timeout_s) as transport:
+        answers = [await ask(transport, subject, b"", realm.state.servers, timeout_s) for subject in subjects]
     return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
 
 
@@ -105,11 +107,11 @@ async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> l
         Unauthorized: As in `push`.
     """
     done: list[str] = []
-    async with _system(realm, now_s, timeout_s) as transport:
-        servers = await _asked(transport, "$SYS.REQ.SERVER.PING", b"", realm.state.servers, timeout_s)
+    async with system_connection(realm, now_s, timeout_s) as transport:
+        servers = await ask(transport, "$SYS.REQ.SERVER.PING", b"", realm.state.servers, timeout_s)
         for server in servers:
             subject = f"$SYS.REQ.SERVER.{server['server']['id']}.RELOAD"
-            for answer in await _asked(transport, subject, b"", 1, timeout_s):
+            for answer in await ask(transport, subject, b"", 1, timeout_s):
                 if error := answer.get("error"):
                     why = str(error.get("description", "no reason given"))[:200]
                     raise ServerFailed(f"server {_name(answer)} could not reload its configuration: {why}. Restart it.")
@@ -134,7 +136,7 @@ async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *,
     """
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         for stream in streams:
-            (answer,) = await _asked(transport, f"$JS.API.STREAM.DELETE.{stream}", b"", 1, timeout_s)
+            (answer,) = await ask(transport, f"$JS.API.STREAM.DELETE.{stream}", b"", 1, timeout_s)
             error: dict[str, Any] = answer.get("error") or {}
             if error and error.get("code") != 404:
                 raise StorageFailed(f"stream {stream!r} could not be deleted: {error.get('description')}")
@@ -152,35 +154,36 @@ async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
 
 
 @asynccontextmanager
-async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float, url: str = "") -> AsyncGenerator[NatsTransport]:
     """Connect to the realm's account with a short-lived user of a role. The node's name is `OPERATOR_NODE`."""
     pair = KeyPair.create()
     wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role=role)
     user = issue(wanted, realm.signing(role), realm.public, now_s, SYSTEM_S).jwt
-    async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{OPERATOR_NODE}.own") as transport:
+    async with _link(realm, pair, user, timeout_s, f"{realm.public.realm}.in.{OPERATOR_NODE}.own", url) as transport:
         yield transport
 
 
 @asynccontextmanager
-async def _system(realm: RealmFolder, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+async def system_connection(realm: RealmFolder, now_s: int, timeout_s: float, inbox: str = "") -> AsyncGenerator[NatsTransport]:
     """A connection of the system account. Raises `NotConnected`, `Unauthorized`."""
     pair, user = realm.system_user(now_s)
-    async with _link(realm, pair, user, timeout_s) as transport:
+    async with _link(realm, pair, user, timeout_s, inbox) as transport:
         yield transport
 
 
 @asynccontextmanager
 async def _link(
-    realm: RealmFolder, pair: KeyPair, user: str, timeout_s: float, inbox: str = ""
+    realm: RealmFolder, pair: KeyPair, user: str, timeout_s: float, inbox: str = "", url: str = ""
 ) -> AsyncGenerator[NatsTransport]:
-    """A user's connection. Raises `NotConnected`, `Unauthorized`."""
+    """A user's connection, by default to the realm's own servers. Raises `NotConnected`, `Unauthorized`."""
     public = realm.public
+    url = url or public.url
 
     async def endpoint() -> Endpoint:
-        return Endpoint(url=public.url, jwt=user, sign=pair.sign, tls=trusting(public), tls_first=public.tls_first)
+        return Endpoint(url=url, jwt=user, sign=pair.sign, tls=trusting(public), tls_first=public.tls_first)
 
     tls = trusting(public)
-    transport = NatsTransport(public.url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
+    transport = NatsTransport(url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
     await transport.connect(timeout_s=timeout_s)
     try:
         yield transport
@@ -192,7 +195,7 @@ def _name(answer: Mapping[str, Any]) -> str:
     return str(answer.get("server", {}).get("name", ""))
 
 
-async def _asked(
+async def ask(
     transport: NatsTransport, subject: str, body: bytes, expected: int, timeout_s: float
 ) -> list[dict[str, Any]]:
     """Send a request, and collect up to `expected` replies. Raises `NotConnected` if no server answers."""

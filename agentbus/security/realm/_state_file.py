@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
@@ -13,6 +13,31 @@ from .._credentials import RealmFile, read_secret
 from ._permissions import Layout
 
 REALM = "realm.json"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SiteRecord:
+    """A site of a realm.
+
+    Attributes:
+        key: The public key with which the site's server connects to the hub.
+        hosts: The names and addresses in the certificate of the site's server.
+        listen, port: Where the site's server accepts nodes.
+        hub: The address that the site dials, or empty for the hub's own addresses.
+        buckets: The buckets that the site has besides ``checkpoints``.
+    """
+
+    key: str
+    hosts: tuple[str, ...] = ()
+    listen: str = "127.0.0.1"
+    port: int = 4222
+    hub: str = ""
+    buckets: tuple[str, ...] = ()
+
+    @classmethod
+    def of_json(cls, told: Mapping[str, Any]) -> Self:
+        """Convert JSON data. Raises `KeyError` or `TypeError`."""
+        return replace(cls(**told), hosts=tuple(told["hosts"]), buckets=tuple(told["buckets"]))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +52,9 @@ class RealmState:
         disk_bytes: The disk space for streams on each server.
         made_s: When it was created, seconds since 1970. The operator's JWT always has this time, because running
             servers accept no other.
+        uplinks: The addresses at which sites reach the servers. It is empty unless the realm is a hub.
+        sites: The sites, by name.
+        former_sites: The revoked keys of removed sites.
     """
 
     public: RealmFile
@@ -35,6 +63,9 @@ class RealmState:
     servers: int = 1
     disk_bytes: int = 8 << 30
     made_s: int = 0
+    uplinks: tuple[str, ...] = ()
+    sites: Mapping[str, SiteRecord] = field(default_factory=dict[str, SiteRecord])
+    former_sites: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         """Convert to a value that can be written as JSON."""
@@ -51,6 +82,9 @@ class RealmState:
             "servers": self.servers,
             "disk_bytes": self.disk_bytes,
             "made_s": self.made_s,
+            "uplinks": list(self.uplinks),
+            "sites": {name: asdict(site) for name, site in self.sites.items()},
+            "former_sites": list(self.former_sites),
         }
 
     @classmethod
@@ -73,6 +107,9 @@ class RealmState:
                 servers=int(told["servers"]),
                 disk_bytes=int(told["disk_bytes"]),
                 made_s=int(told.get("made_s", 0)),
+                uplinks=tuple(map(str, told.get("uplinks", ()))),
+                sites={str(name): SiteRecord.of_json(site) for name, site in told.get("sites", {}).items()},
+                former_sites=tuple(map(str, told.get("former_sites", ()))),
             )
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise ConfigurationError(f"not a realm: {type(error).__name__}: {error}") from None

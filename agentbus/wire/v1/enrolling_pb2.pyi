@@ -42,7 +42,7 @@ class EnrolmentVoucher(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., until_s: _Optional[int] = ..., signature: _Optional[bytes] = ...) -> None: ...
 
 class EnrolmentWish(_message.Message):
-    __slots__ = ("key", "realm", "node", "names", "role", "asked_s", "valid_s", "nonce", "jobs")
+    __slots__ = ("key", "realm", "node", "names", "role", "asked_s", "valid_s", "nonce", "jobs", "site")
     KEY_FIELD_NUMBER: _ClassVar[int]
     REALM_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,7 @@ class EnrolmentWish(_message.Message):
     VALID_S_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     realm: str
     node: str
@@ -61,7 +62,8 @@ class EnrolmentWish(_message.Message):
     valid_s: int
     nonce: bytes
     jobs: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, key: _Optional[bytes] = ..., realm: _Optional[str] = ..., node: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., role: _Optional[str] = ..., asked_s: _Optional[int] = ..., valid_s: _Optional[int] = ..., nonce: _Optional[bytes] = ..., jobs: _Optional[_Iterable[str]] = ...) -> None: ...
+    site: str
+    def __init__(self, key: _Optional[bytes] = ..., realm: _Optional[str] = ..., node: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., role: _Optional[str] = ..., asked_s: _Optional[int] = ..., valid_s: _Optional[int] = ..., nonce: _Optional[bytes] = ..., jobs: _Optional[_Iterable[str]] = ..., site: _Optional[str] = ...) -> None: ...
 
 class EnrolmentPuzzle(_message.Message):
     __slots__ = ("challenge", "bits")

@@ -24,17 +24,17 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/faults.proto\x12\x10\x61gentbus.wire.v1\"\x8c\x01\n\tPeerEvent\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.agentbus.wire.v1.PeerEventKind\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x0e\n\x06\x61gents\x18\x05 \x03(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\"\x86\x01\n\x05\x46\x61ult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x11\n\twitnesses\x18\x06 \x03(\t\x12\r\n\x05score\x18\x07 \x01(\x01\x12\x11\n\trecovered\x18\x08 \x01(\x08*\xbf\x01\n\rPeerEventKind\x12\x1f\n\x1bPEER_EVENT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n\x16PEER_EVENT_KIND_JOINED\x10\x01\x12\x1d\n\x19PEER_EVENT_KIND_SUSPECTED\x10\x02\x12\x1a\n\x16PEER_EVENT_KIND_FAILED\x10\x03\x12\x18\n\x14PEER_EVENT_KIND_LEFT\x10\x04\x12\x1c\n\x18PEER_EVENT_KIND_REJOINED\x10\x05\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/faults.proto\x12\x10\x61gentbus.wire.v1\"\x9a\x01\n\tPeerEvent\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.agentbus.wire.v1.PeerEventKind\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x0e\n\x06\x61gents\x18\x05 \x03(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\x0c\n\x04site\x18\x07 \x01(\t\"\x86\x01\n\x05\x46\x61ult\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x11\n\twitnesses\x18\x06 \x03(\t\x12\r\n\x05score\x18\x07 \x01(\x01\x12\x11\n\trecovered\x18\x08 \x01(\x08*\xbf\x01\n\rPeerEventKind\x12\x1f\n\x1bPEER_EVENT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n\x16PEER_EVENT_KIND_JOINED\x10\x01\x12\x1d\n\x19PEER_EVENT_KIND_SUSPECTED\x10\x02\x12\x1a\n\x16PEER_EVENT_KIND_FAILED\x10\x03\x12\x18\n\x14PEER_EVENT_KIND_LEFT\x10\x04\x12\x1c\n\x18PEER_EVENT_KIND_REJOINED\x10\x05\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.faults_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PEEREVENTKIND']._serialized_start=332
-  _globals['_PEEREVENTKIND']._serialized_end=523
+  _globals['_PEEREVENTKIND']._serialized_start=346
+  _globals['_PEEREVENTKIND']._serialized_end=537
   _globals['_PEEREVENT']._serialized_start=52
-  _globals['_PEEREVENT']._serialized_end=192
-  _globals['_FAULT']._serialized_start=195
-  _globals['_FAULT']._serialized_end=329
+  _globals['_PEEREVENT']._serialized_end=206
+  _globals['_FAULT']._serialized_start=209
+  _globals['_FAULT']._serialized_end=343
 # @@protoc_insertion_point(module_scope)

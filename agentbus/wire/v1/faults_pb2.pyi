@@ -22,20 +22,22 @@ PEER_EVENT_KIND_LEFT: PeerEventKind
 PEER_EVENT_KIND_REJOINED: PeerEventKind
 
 class PeerEvent(_message.Message):
-    __slots__ = ("kind", "node", "epoch", "incarnation", "agents", "reason")
+    __slots__ = ("kind", "node", "epoch", "incarnation", "agents", "reason", "site")
     KIND_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     AGENTS_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
     kind: PeerEventKind
     node: str
     epoch: int
     incarnation: int
     agents: _containers.RepeatedScalarFieldContainer[str]
     reason: str
-    def __init__(self, kind: _Optional[_Union[PeerEventKind, str]] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., incarnation: _Optional[int] = ..., agents: _Optional[_Iterable[str]] = ..., reason: _Optional[str] = ...) -> None: ...
+    site: str
+    def __init__(self, kind: _Optional[_Union[PeerEventKind, str]] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., incarnation: _Optional[int] = ..., agents: _Optional[_Iterable[str]] = ..., reason: _Optional[str] = ..., site: _Optional[str] = ...) -> None: ...
 
 class Fault(_message.Message):
     __slots__ = ("kind", "agent", "node", "epoch", "reason", "witnesses", "score", "recovered")

@@ -58,7 +58,7 @@ class MemberAgent(_message.Message):
     def __init__(self, name: _Optional[str] = ..., answers: _Optional[_Iterable[str]] = ..., tags: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class MemberWord(_message.Message):
-    __slots__ = ("state", "node", "epoch", "life", "incarnation", "by", "agents")
+    __slots__ = ("state", "node", "epoch", "life", "incarnation", "by", "agents", "site")
     STATE_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +66,7 @@ class MemberWord(_message.Message):
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
     AGENTS_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
     state: MemberState
     node: str
     epoch: int
@@ -73,7 +74,8 @@ class MemberWord(_message.Message):
     incarnation: int
     by: _containers.RepeatedScalarFieldContainer[str]
     agents: _containers.RepeatedCompositeFieldContainer[MemberAgent]
-    def __init__(self, state: _Optional[_Union[MemberState, str]] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., life: _Optional[int] = ..., incarnation: _Optional[int] = ..., by: _Optional[_Iterable[str]] = ..., agents: _Optional[_Iterable[_Union[MemberAgent, _Mapping]]] = ...) -> None: ...
+    site: str
+    def __init__(self, state: _Optional[_Union[MemberState, str]] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., life: _Optional[int] = ..., incarnation: _Optional[int] = ..., by: _Optional[_Iterable[str]] = ..., agents: _Optional[_Iterable[_Union[MemberAgent, _Mapping]]] = ..., site: _Optional[str] = ...) -> None: ...
 
 class Gossip(_message.Message):
     __slots__ = ("version", "kind", "source", "epoch", "sequence", "target", "words")

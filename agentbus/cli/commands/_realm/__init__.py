@@ -122,6 +122,7 @@ def _show(arguments: Namespace) -> int:
             "jobs": list(realm.state.layout.jobs),
             "escrows": list(realm.state.layout.escrows),
             "rooms": [f"{name}={room}" for name, room in realm.state.layout.rooms.items()],
+            **({"sites": sorted(realm.state.sites)} if realm.state.uplinks else {}),
             "revoked": list(realm.state.revoked),
             "admit": list(demands.admit),
             "quota": demands.quota,
@@ -168,12 +169,16 @@ def _renew(arguments: Namespace) -> int:
 
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import reload
+    from agentbus.security.realm._site_folders import renew_site_certificates
 
     configure_logs("error")
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     before = RealmFolder(arguments.folder)  # Running servers are still reached with the old settings.
     until = realm.renew(now_s, arguments.host)
+    renew_site_certificates(realm, now_s)
+    if realm.state.sites:
+        note(f"Copy the new tls/ folders in {realm.folder / 'sites'} to the sites, and restart their servers.")
     told = [] if arguments.no_push else asyncio.run(reload(before, now_s))
     moved = {"urls": list(realm.public.urls)} if arguments.host else {}
     tell(arguments, {"certificate_until": until.isoformat(), **moved, "told": told})

@@ -55,3 +55,17 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
     if missed := untold(realm, told):
         note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
     return told
+
+
+def sites_waiting(realm: RealmFolder, revoked: list[str], now_s: int, *, pushed: bool) -> list[str]:
+    """Return the sites that have not received a revocation yet, and name them on standard error."""
+
+    from agentbus.security.realm._site_push import sites_without
+
+    sites = asyncio.run(sites_without(realm, revoked, now_s)) if pushed else sorted(realm.state.sites)
+    if sites:
+        note(
+            f"These sites have not received the revocation yet: {', '.join(sites)}. The node keeps working at such a "
+            "site until the site reaches an updated hub."
+        )
+    return sites

@@ -1,0 +1,85 @@
+"""Set up a hub and its sites. A site has its own nats-server, keeps working offline, and catches up afterwards.
+
+`agentbus site init DIR --hub HOST:7422` writes the hub's configuration, and `agentbus site add DIR NAME` writes the
+folder of a site. Start each server in its folder with `nats-server -c server.conf`. For a realm with identities, DIR is
+the folder of `agentbus realm init`.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+
+from ..._common_options import Subcommand, add_link, add_subcommands, blocking, port, whole_seconds
+from . import _changes, _status
+
+
+def configure(parser: ArgumentParser) -> None:
+    add_subcommands(parser, _SUBCOMMANDS)
+
+
+def execute(arguments: Namespace) -> int:
+    return _SUBCOMMANDS[arguments.act].execute(arguments)
+
+
+def _folder(parser: ArgumentParser) -> None:
+    parser.add_argument("folder", type=Path, metavar="DIR", help="the hub's folder, which may be a realm's folder")
+
+
+def _init_options(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument("--hub", required=True, metavar="HOST:PORT", help="the address at which sites reach the hub")
+    plain = parser.add_argument_group("options for a realm without identities")
+    plain.add_argument("--realm", help="the realm's name (default: default)")
+    plain.add_argument("--listen", help="the address on which the hub accepts nodes (default: 127.0.0.1)")
+    plain.add_argument("--port", type=port, help="the port on which the hub accepts nodes (default: 4222)")
+
+
+def _site(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument("name", metavar="NAME", help="the site's name")
+    parser.add_argument("--url", help="the URL at which this command reaches the hub (default: the hub's own URL)")
+
+
+def _add_options(parser: ArgumentParser) -> None:
+    _site(parser)
+    parser.add_argument(
+        "--alone",
+        type=whole_seconds,
+        metavar="TIME",
+        help="how long the site must be able to work without its uplink (default: 1d)",
+    )
+    parser.add_argument("--listen", help="the address on which the site accepts nodes (default: 127.0.0.1)")
+    parser.add_argument(
+        "--port",
+        type=port,
+        help="the port on which the site accepts nodes (default: 4222, or the next unused port if the hub is on "
+        "the same machine)",
+    )
+    parser.add_argument("--hub", metavar="HOST:PORT", help="the address that this site dials (default: as in init)")
+    parser.add_argument(
+        "--update", action="store_true", help="write an existing site's files again; omitted options keep their values"
+    )
+    secure = parser.add_argument_group("options for a realm with identities")
+    secure.add_argument(
+        "--host",
+        action="append",
+        help="a name or address by which nodes reach the site, for its certificate; repeatable (default: localhost "
+        "and the --listen address)",
+    )
+    secure.add_argument(
+        "--bucket", action="append", metavar="NAME", help="a bucket of the realm that the site has too; repeatable"
+    )
+
+
+def _rm_options(parser: ArgumentParser) -> None:
+    _site(parser)
+    parser.add_argument("--force", action="store_true", help="remove the site even if its events may still be waiting")
+
+
+_SUBCOMMANDS = {
+    "init": Subcommand(summary="write the hub's configuration", configure=_init_options, execute=_changes.init),
+    "add": Subcommand(summary="write a site's folder, and let the hub copy its events", configure=_add_options, execute=blocking(_changes.add)),
+    "rm": Subcommand(summary="remove a site from the hub", configure=_rm_options, execute=blocking(_changes.remove)),
+    "ls": Subcommand(summary="list the sites with their link state and waiting events", configure=add_link, execute=blocking(_status.show)),
+}

@@ -1,0 +1,132 @@
+"""The folder of a hub and its sites in a realm without identities.
+
+::
+
+    sites.json              the realm's name, the hub's addresses, the uplink's password, and the sites
+    hub/server.conf         the hub's configuration
+    sites/NAME/server.conf  the configuration of each site
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from agentbus._file_operations import replace_file
+from agentbus._subjects import check_name
+from agentbus.messaging._site_placement import HUB, Placement
+from agentbus.messaging._site_setup import set_up_streams
+from agentbus.transports._interface import Transport
+from agentbus.transports.nats._transport import NatsTransport
+from agentbus.errors import ConfigurationError
+from agentbus.messaging._site_server_config import (
+    site_limits,
+    PINGS,
+    config_text,
+    join_address,
+    leaf_listener,
+    server_name,
+    split_address,
+    deny_settings,
+)
+
+STATE = "sites.json"
+_USER = "site"
+_HEAD = "# Written by agentbus site. Start it in this folder: nats-server -c server.conf\n"
+_STORAGE = {"store_dir": "./jetstream", "max_memory_store": 256 << 20, "max_file_store": 8 << 30}
+_ANY_HOST = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+
+
+class PlainSiteFolder:
+    """Reads and changes the folder.
+
+    Attributes:
+        realm: The realm's name.
+        uplink: The address that sites dial.
+        url: The URL at which this machine reaches the hub.
+        servers: The folders of the hub's servers.
+        sites: The options of each site. A site is ``pending`` until the hub has its source.
+
+    Raises:
+        ConfigurationError: The folder holds no hub.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.servers = [folder / HUB]
+        try:
+            stored = json.loads((folder / STATE).read_text("utf-8"))
+            self.realm, self.uplink, self.url = str(stored["realm"]), str(stored["uplink"]), str(stored["url"])
+            self._password = str(stored["password"])
+            self.sites: dict[str, dict[str, Any]] = {name: dict(site) for name, site in stored["sites"].items()}
+        except OSError as error:
+            raise ConfigurationError(
+                f"can't read {folder / STATE}: {error.strerror}. Create a hub with agentbus site init."
+            ) from None
+        except (ValueError, KeyError, TypeError, AttributeError):
+            raise ConfigurationError(f"{folder / STATE} is damaged. Restore it from a backup.") from None
+
+    @classmethod
+    def create(cls, folder: Path, realm: str, uplink: str, *, listen: str, port: int) -> PlainSiteFolder:
+        """Write the hub's configuration. Raises `ConfigurationError` or `SubjectError`."""
+        if (folder / STATE).exists():
+            raise ConfigurationError(f"{folder} holds a hub already, which is not overwritten. Choose another folder.")
+        check_name(realm, "realm")
+        password = secrets.token_hex(24)
+        leaves = {**leaf_listener(*split_address(uplink)), "authorization": {"user": _USER, "password": password}}
+        _write(folder / HUB / "server.conf", _config(HUB, listen, port, leaves))
+        url = f"nats://{join_address(_ANY_HOST.get(listen, listen), port)}"
+        state = {"realm": realm, "uplink": uplink, "url": url, "password": password, "sites": {}}
+        _write(folder / STATE, json.dumps(state, indent=1) + "\n")
+        return cls(folder)
+
+    def write_site(self, name: str, options: Mapping[str, Any]) -> None:
+        """Write a site's configuration, and register the site. Raises `ConfigurationError`."""
+        url = f"nats://{_USER}:{self._password}@{options['hub'] or self.uplink}"
+        leaves = {"remotes": [{"url": url, **deny_settings(self.realm)}]}
+        config = _config(name, options["listen"], options["port"], leaves)
+        _write(self.folder / "sites" / name / "server.conf", config)
+        self.sites[name] = dict(options)
+        self._save()
+
+    async def remove_site(self, name: str) -> None:
+        """Unregister a site. Its folder stays, because it may hold data."""
+        del self.sites[name]
+        self._save()
+
+    @asynccontextmanager
+    async def connect(self, address: str, timeout_s: float) -> AsyncGenerator[Transport]:
+        """Connect to a URL or to ``HOST:PORT``. The default is the hub. Raises `NotConnected`."""
+        url = f"nats://{address}" if address and "://" not in address else address
+        transport = NatsTransport(url or self.url, name="site")
+        try:
+            await transport.connect(timeout_s=timeout_s)
+            yield transport
+        finally:
+            await transport.close()
+
+    async def set_up_site(self, transport: Transport, name: str) -> None:
+        """Create a site's streams on its own server."""
+        await set_up_streams(transport, self.realm, Placement(name), site_limits(self.sites[name]["alone_s"]))
+
+    def _save(self) -> None:
+        state = {"realm": self.realm, "uplink": self.uplink, "url": self.url, "password": self._password}
+        _write(self.folder / STATE, json.dumps({**state, "sites": self.sites}, indent=1) + "\n")
+
+
+def _config(domain: str, host: str, port: int, leaves: Mapping[str, Any]) -> str:
+    storage = {**_STORAGE, "domain": domain}
+    settings = {"server_name": server_name(domain), "host": host, "port": port, "jetstream": storage}
+    return _HEAD + config_text({**settings, "leafnodes": leaves, **PINGS})
+
+
+def _write(path: Path, text: str) -> None:
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(path, text.encode())
+    except OSError as error:
+        raise ConfigurationError(f"can't write {path}: {error.strerror}") from None

@@ -1,0 +1,59 @@
+"""The folder of a hub and its sites in a realm with identities. It has the same methods as `PlainSiteFolder`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import asdict
+from pathlib import Path
+from time import time
+from typing import Any
+
+from agentbus.errors import ConfigurationError
+from agentbus.security.enroller._site_provisioning import set_up_site
+from agentbus.security.realm._operator_folder import RealmFolder
+from agentbus.security.realm._server_push_and_drift import connect_as, push, take_over
+from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
+from agentbus.transports._interface import Transport
+
+
+class RealmSiteFolder:
+    """Reads and changes the sites of a realm's folder. Raises `ConfigurationError` if the realm is not a hub."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._realm = RealmFolder(folder)
+        state = self._realm.state
+        if not state.uplinks:
+            raise ConfigurationError(f"the realm in {folder} is not a hub yet. Run agentbus site init first.")
+        self.realm, self.uplink, self.url = state.public.realm, state.uplinks[0], state.public.urls[0]
+        self.servers = [self._realm.server(number + 1) for number in range(state.servers)]
+
+    @classmethod
+    def create(cls, folder: Path, uplink: str) -> RealmSiteFolder:
+        make_hub(RealmFolder(folder), uplink, int(time()))
+        return cls(folder)
+
+    @property
+    def sites(self) -> dict[str, dict[str, Any]]:
+        """The options of each site."""
+        state = self._realm.state
+        return {name: {**asdict(site), "alone_s": state.public.sites[name]} for name, site in state.sites.items()}
+
+    def write_site(self, name: str, options: Mapping[str, Any]) -> None:
+        names = ("alone_s", "hosts", "listen", "port", "hub", "buckets")
+        write_site(self._realm, name, int(time()), **{option: options[option] for option in names})
+
+    async def remove_site(self, name: str) -> None:
+        """Unregister a site, and disconnect its server by revoking its key."""
+        now_s = int(time())
+        await take_over(self._realm, now_s)
+        await push(self._realm, remove_site(self._realm, name, now_s), now_s, streams=True)
+
+    def connect(self, address: str, timeout_s: float) -> AbstractAsyncContextManager[Transport]:
+        """Connect as an operator to a URL or to ``HOST:PORT``. The default is the hub."""
+        url = f"tls://{address}" if address and "://" not in address else address
+        return connect_as(self._realm, "operator", int(time()), timeout_s, url)
+
+    async def set_up_site(self, transport: Transport, name: str) -> None:
+        await set_up_site(transport, self._realm.state, name)

@@ -1,0 +1,78 @@
+"""Create the streams of a hub and of its sites in a realm with identities, where ordinary nodes may not create them.
+
+`agentbus site add` creates a site's streams in its folder. The enroller at the hub creates them again over the uplink
+if the site has lost its disk, and follows changes of the site's buckets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+from ...errors import AgentBusError
+from ...messaging._site_placement import HUB, Placement, in_domain, locate
+from ...messaging._site_server_config import site_limits
+from ...messaging._site_setup import set_up_streams
+from ...transports._domains import DomainTransport
+from ...transports._interface import Transport
+from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
+from ..electorate._voter_set_follower import epochs_stream
+from ..realm._state_file import RealmState
+from ._stream_specs import BUCKET_BYTES, stream_specs
+
+SITE_BUCKETS = ("checkpoints",)
+"""The buckets that every site has."""
+_ASK_S = 2.0
+
+
+async def set_up_hub(transport: Transport, state: RealmState, limits: StreamLimits) -> None:
+    """Create or convert the hub's streams. Sources are only added, because the enroller's folder may be an old copy."""
+    realm = state.public.realm
+    known = await locate(transport, realm, refresh=True)
+    sites = sorted({*state.sites, *(known.sites if known is not None else ())})
+    await set_up_streams(transport, realm, Placement(HUB, sites=tuple(sites)), limits)
+
+
+async def set_up_site(transport: Transport, state: RealmState, site: str) -> None:
+    """Create a site's streams, through a transport at the site or at the hub. Raises `AgentBusError`."""
+    realm, there = state.public.realm, in_domain(transport, site)
+    await set_up_streams(transport, realm, Placement(site), site_limits(state.public.sites[site]))
+    for spec in _site_specs(state, site):
+        await there.ensure_stream(spec)
+
+
+def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:
+    """Describe a site's buckets, and last its mirror of the voter sets."""
+    realm = state.public.realm
+    at_hub = {spec.name: spec for spec in stream_specs(state, StreamLimits(), BUCKET_BYTES)}
+    buckets = [f"KV_{realm}_{bucket}" for bucket in (*SITE_BUCKETS, *state.sites[site].buckets)]
+    source = StreamSource(name=epochs_stream(realm), domain=HUB, deliver=f"$JS.COPY.{HUB}.{site}")
+    mirror = replace(at_hub[source.name], subjects=(), mirror=source)
+    return [*(at_hub[name] for name in buckets if name in at_hub), mirror]
+
+
+class SiteProvisioner:
+    """Checks that each reachable site has its streams."""
+
+    def __init__(self) -> None:
+        self._made: dict[str, object] = {}
+
+    async def check(self, transport: Transport, state: RealmState) -> dict[str, AgentBusError]:
+        """Create what is missing, and return the error of each reachable site at which that failed."""
+        errors: dict[str, AgentBusError] = {}
+
+        async def check_site(site: str) -> None:
+            there, wanted = in_domain(transport, site), (state.sites[site], state.layout, state.public.sites[site])
+            assert isinstance(there, DomainTransport)
+            with suppress(AgentBusError):  # The site is offline.
+                mirror = await there.stream_layout(epochs_stream(state.public.realm), timeout_s=_ASK_S)
+                if mirror is None or self._made.get(site) != wanted:
+                    try:
+                        await set_up_site(transport, state, site)
+                        self._made[site] = wanted
+                    except AgentBusError as error:
+                        errors[site] = error
+
+        await asyncio.gather(*map(check_site, state.sites))
+        return errors

@@ -1,0 +1,117 @@
+"""The permissions in a realm with sites: what the roles gain, and what each uplink may carry. No I/O happens here.
+
+A site has one leaf connection for each account, and the hub enforces the permissions of each connection:
+
+* ``users`` carries live traffic, and the requests of nodes to the hub's buckets and sharding jobs.
+* ``streams`` carries only the copies between streams. Each pair of places has its own delivery subjects.
+* ``system`` carries only the accounts' JWTs.
+
+A site cannot create, change, purge or delete a stream at the hub. It cannot read the hub's log, which has the events of
+the other sites, nor the hub's dead letters, claims or history. It cannot reach another site's streams.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ...messaging._site_placement import HUB
+from ._permissions import ENROL_TYPE, Layout, Permissions, permissions
+
+ACCOUNT_QUERY = "$SYS.REQ.SERVER.PING.ACCOUNTZ"
+"""The subject on which a server reports the JWT that it has for an account."""
+_HUB_API = f"$JS.{HUB}.API"
+_READ = ("STREAM.INFO", "STREAM.MSG.GET")
+_MAKE = ("STREAM.INFO", "STREAM.CREATE", "STREAM.UPDATE")
+_OUTBOXES = ("out", "content_out")
+
+
+def site_inbox(site: str) -> str:
+    """Return the prefix of the subjects on which a site's server may answer the operator."""
+    return f"_SITE.{site}"
+
+
+def with_sites(layout: Layout) -> dict[str, Permissions]:
+    """Return the permissions of every role in a realm with sites."""
+    realm = layout.realm
+    outboxes = [f"agentbus_{realm}_{kind}" for kind in _OUTBOXES]
+    progress = [f"$JS.*.API.STREAM.INFO.agentbus_{realm}_{kind}" for kind in ("log", "out")]
+    reading = [*(f"$JS.API.{verb}.{stream}" for stream in outboxes for verb in _READ), *progress]
+    making = [f"$JS.API.{verb}.{stream}" for stream in outboxes for verb in _MAKE]
+    making += [f"$JS.*.API.{verb}.*" for verb in _MAKE]
+    cleaning = [f"$JS.API.STREAM.{verb}.{stream}" for stream in outboxes for verb in ("PURGE", "MSG.DELETE", "DELETE")]
+    added = {
+        "agent": reading,
+        "enroller": making,
+        "operator": [*reading, *making, *cleaning, f"{realm}.local.>", f"$JS.*.API.STREAM.MSG.GET.{outboxes[0]}"],
+    }
+    return {
+        role: replace(
+            own, publish=(*_also_at_hub(own.publish), *added.get(role, ())), mute=tuple(_also_at_hub(own.mute))
+        )
+        for role, own in permissions(layout).items()
+    }
+
+
+def _also_at_hub(subjects: tuple[str, ...]) -> list[str]:
+    """Add the subjects by which a node at a site makes the same requests to the hub."""
+    stored = [subject for subject in subjects if subject.startswith(("$JS.API.", "$KV."))]
+    return [*subjects, *(f"{_HUB_API}.{subject.removeprefix('$JS.API.')}" for subject in stored)]
+
+
+def link_permissions(realm: str, site: str) -> dict[str, Permissions]:
+    """Return what a site may send to the hub (`publish`) and receive from it (`subscribe`), for each connection."""
+    updates = ("$SYS.REQ.CLAIMS.UPDATE", "$SYS.REQ.ACCOUNT.*.CLAIMS.UPDATE")
+    system = Permissions(
+        publish=("$SYS.REQ.CLAIMS.PACK", f"{site_inbox(site)}.>"),
+        subscribe=("$SYS._INBOX.>", "$SYS._INBOX_.>", ACCOUNT_QUERY, *updates),
+    )
+    return {"users": _users_link(realm, site), "streams": _streams_link(realm, site), "system": system}
+
+
+def _users_link(realm: str, site: str) -> Permissions:
+    # Buckets and jobs may be added later. The link therefore allows all streams except the realm's fixed ones.
+    fixed = [f"agentbus_{realm}_{kind}" for kind in ("log", "dead", "seen", "content", "history", "epochs", *_OUTBOXES)]
+    reads = ("STREAM.MSG.GET.{}", "CONSUMER.CREATE.{}.*", "CONSUMER.INFO.{}.*", "CONSUMER.MSG.NEXT.{}.*")
+    live = (*(f"{realm}.{kind}.>" for kind in ("ev", "to", "any", "all", "call", "closed", "in")), f"{realm}.why")
+    return Permissions(
+        publish=(
+            *live,
+            "$SRV.>",
+            f"{realm}.shard.>",
+            f"{_HUB_API}.$KV.>",
+            *(f"{_HUB_API}.{call.format('*')}" for call in ("STREAM.INFO.{}", *reads)),
+            *_flow_control("*"),
+        ),
+        mute=(
+            *(f"{_HUB_API}.{call.format(stream)}" for stream in fixed for call in reads),
+            *(f"{_HUB_API}.STREAM.INFO.agentbus_{realm}_{kind}" for kind in ("dead", "seen", "history")),
+            *(subject for stream in fixed for subject in _flow_control(stream)),
+        ),
+        subscribe=(*live, "$SRV.>", f"$JS.{site}.API.STREAM.>"),
+        deaf=(f"{realm}.in.*.own.{HUB}.>", f"{realm}.any.{ENROL_TYPE}", f"{realm}.all.{ENROL_TYPE}"),
+    )
+
+
+def _streams_link(realm: str, site: str) -> Permissions:
+    down = [f"agentbus_{realm}_{kind}" for kind in (*_OUTBOXES, "epochs")]
+    up = [f"agentbus_{realm}_{kind}" for kind in (*_OUTBOXES, "history")]
+    replies = "$JSC.R.>"
+    return Permissions(
+        publish=(
+            *(f"{_HUB_API}.CONSUMER.CREATE.{stream}{rest}" for stream in down for rest in ("", ".>")),
+            *(subject for stream in down for subject in _flow_control(stream)),
+            f"$JS.COPY.{site}.{HUB}.>",
+            replies,
+        ),
+        subscribe=(
+            f"$JS.{site}.API.CONSUMER.>",
+            *(subject for stream in up for subject in _flow_control(stream)),
+            f"$JS.COPY.{HUB}.{site}.>",
+            replies,
+        ),
+    )
+
+
+def _flow_control(stream: str) -> tuple[str, str]:
+    """Return the subjects of a stream's flow-control replies. The newer format starts with a domain and an account."""
+    return f"$JS.FC.{stream}.*.*", f"$JS.FC.*.*.{stream}.>"
