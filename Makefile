@@ -38,7 +38,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: workers python314 demo heal test oldest released interop clients torch llama hub wasi gateways prometheus browser traffic check bench proto reference docs site site-search format pins coverage clean
+.PHONY: workers python314 demo heal test oldest released interop clients sites torch llama hub wasi gateways prometheus browser traffic check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -95,7 +95,10 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
-interop: clients torch llama hub wasi gateways browser prometheus traffic workers python314  ## all tests that need large packages or other programs (needs npm and micromamba)
+interop: clients sites torch llama hub wasi gateways browser prometheus traffic workers python314  ## all tests that need large packages or other programs (needs npm and micromamba)
+
+sites: $(READY)  ## a hub and its sites across outages of the uplink
+	$(BIN)/python -m pytest $(wildcard tests/interop/check_sites*.py) $(ARGS)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }

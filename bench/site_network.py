@@ -1,8 +1,8 @@
 """A hub and its sites as real nats-servers on loopback, set up by `agentbus site`. Each uplink runs through a proxy.
 
-    async with SiteNetwork(folder, ["north"]) as network:
-        async with network.node("north", "till", agents=[...]) as node:
-            network.uplinks["north"].cut()
+async with SiteNetwork(folder, ["north"]) as network:
+    async with network.node("north", "till", agents=[...]) as node:
+        network.uplinks["north"].cut()
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import contextlib
 import inspect
 import os
 import subprocess
-
 import time
 from collections.abc import AsyncGenerator, Callable, Sequence
 from functools import partial
@@ -20,15 +19,15 @@ from pathlib import Path
 from typing import Any, Self
 
 from agentbus import Node
+from agentbus.cli._main import parse
+from agentbus.cli.commands._site._status import reaches
 from agentbus.security import Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder, Wanted
-from agentbus.cli._main import parse
-from agentbus.cli.commands._site._status import reaches
-from agentbus.transports.nats._transport import NatsTransport
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import die_with_parent
+from agentbus.transports.nats._transport import NatsTransport
 
 HOST = "127.0.0.1"
 PATIENCE_S = 120.0
@@ -37,7 +36,7 @@ PATIENCE_S = 120.0
 async def until(condition: Callable[[], object], timeout_s: float = PATIENCE_S, poll_s: float = 0.05) -> None:
     """Wait until a function, which may be async, returns a true value."""
     async with asyncio.timeout(timeout_s):
-        while not (await result if inspect.isawaitable(result := condition()) else result):
+        while not (await result if inspect.isawaitable(result := condition()) else result):  # noqa: ASYNC110
             await asyncio.sleep(poll_s)
 
 
@@ -116,7 +115,15 @@ class SiteNetwork:
         realm_options: More arguments for `agentbus realm init`.
     """
 
-    def __init__(self, folder: Path | str, sites: Sequence[str] = ("north",), *, secure: bool = False, realm: str = "default", realm_options: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        folder: Path | str,
+        sites: Sequence[str] = ("north",),
+        *,
+        secure: bool = False,
+        realm: str = "default",
+        realm_options: Sequence[str] = (),
+    ) -> None:
         self.folder, self.secure, self.realm = Path(folder), secure, realm
         self.uplinks: dict[str, Uplink] = {}
         self._first_sites, self._realm_options = sites, realm_options
@@ -183,7 +190,7 @@ class SiteNetwork:
     async def start(self, place: str) -> None:
         """Start a server, and wait until it is ready."""
         with (self.home(place) / "server.log").open("wb") as log:
-            process = self._processes[place] = subprocess.Popen(
+            process = self._processes[place] = subprocess.Popen(  # noqa: ASYNC220
                 [find_server(), "-c", "server.conf"],
                 cwd=self.home(place),
                 stdout=log,

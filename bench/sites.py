@@ -159,7 +159,13 @@ async def measure() -> list[tuple[str, str, str, str, bool]]:
             "<= 2.5x",
             site_s <= 2.5 * one_s,
         ),
-        ("revoked node disconnected (cut, silent)", _seconds(revocations), "prototype 8 s", "<= 15 s", max(revocations) <= 15),
+        (
+            "revoked node disconnected (cut, silent)",
+            _seconds(revocations),
+            "prototype 8 s",
+            "<= 15 s",
+            max(revocations) <= 15,
+        ),
     ]
 
 

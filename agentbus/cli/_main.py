@@ -26,6 +26,7 @@ COMMANDS = {
     "server": "run a nats-server in the foreground",
     "realm": "create and manage a secure realm, where every node has an identity",
     "identity": "create, enroll, rotate and revoke the identities of nodes",
+    "site": "set up a hub and sites that keep working offline",
     "ps": "list the running agents with their message rates and failures",
     "dashboard": "serve a web page with problems, nodes, conversations and history",
     "members": "list the nodes and show which of them are alive",

@@ -43,7 +43,14 @@ class MemberStates:
     """
 
     def __init__(
-        self, name: str, epoch: int, agents: tuple[AgentEntry, ...], config: MembershipConfig, rng: Random, now: float, site: str = ""
+        self,
+        name: str,
+        epoch: int,
+        agents: tuple[AgentEntry, ...],
+        config: MembershipConfig,
+        rng: Random,
+        now: float,
+        site: str = "",
     ) -> None:
         self.name = name
         self.own = Word(state=State.ALIVE, node=name, epoch=epoch, life=epoch, incarnation=0, agents=agents, site=site)

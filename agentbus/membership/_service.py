@@ -166,7 +166,10 @@ class Membership(Agent):
     async def tell_members(self, request: MembersRequest, ctx: Context) -> MembersReply:
         """Answers with this node's table of members."""
         beliefs = self.machine.beliefs
-        words = [beliefs.own, *(replace(member.word, agents=member.agents, site=member.site) for member in beliefs.members)]
+        words = [
+            beliefs.own,
+            *(replace(member.word, agents=member.agents, site=member.site) for member in beliefs.members),
+        ]
         return encode_members(ctx.node, beliefs.awareness.score, beliefs.freeze.frozen(ctx.now()), words)
 
     # -- effects ---------------------------------------------------------------------------------------------------
@@ -306,6 +309,12 @@ def _place(peer: Peer) -> tuple[str, int]:
 
 def _peers(member: MemberRecord) -> list[Peer]:
     return [
-        Peer(id=PeerId(agent.name, member.word.epoch), node=member.name, answers=agent.answers, tags=agent.tags, site=member.site)
+        Peer(
+            id=PeerId(agent.name, member.word.epoch),
+            node=member.name,
+            answers=agent.answers,
+            tags=agent.tags,
+            site=member.site,
+        )
         for agent in member.agents
     ]

@@ -58,6 +58,7 @@ class RealmFile:
             older data.
         former: Replaced signing keys, for verifying durable events that were signed earlier.
         sites: The realm's sites, each with the seconds for which its identities must outlast a broken uplink.
+        batch_signatures: Whether nodes let durable events share signatures.
 
     Raises:
         ConfigurationError: A key or a name is not valid.
@@ -74,6 +75,7 @@ class RealmFile:
     issued_s: int = 0
     former: Sequence[FormerIssuer] = ()
     sites: Mapping[str, int] = field(default_factory=dict[str, int])
+    batch_signatures: bool = False
 
     def __post_init__(self) -> None:
         check_name(self.realm, "realm")
@@ -116,6 +118,7 @@ class RealmFile:
             "tls_first": self.tls_first,
             "issued_s": self.issued_s,
             "former": [[former.key, former.role, former.until_s] for former in self.former],
+            "batch_signatures": self.batch_signatures,
             **({"sites": dict(self.sites)} if self.sites else {}),
         }
 
@@ -134,6 +137,7 @@ class RealmFile:
                 tls_first=bool(told.get("tls_first", True)),
                 issued_s=int(told.get("issued_s", 0)),
                 former=former_of(told.get("former", ())),
+                batch_signatures=told.get("batch_signatures") is True,
                 sites={str(name): int(alone_s) for name, alone_s in told.get("sites", {}).items()},
             )
         except (KeyError, TypeError, ValueError, AttributeError) as error:

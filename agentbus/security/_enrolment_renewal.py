@@ -208,7 +208,9 @@ async def renewed(
 
 
 def _wish(wanted: Wanted, realm: str, now_s: float, valid_s: int, site: str) -> Wish:
-    return Wish(wanted=wanted, realm=realm, asked_s=int(now_s), valid_s=valid_s, nonce=os.urandom(NONCE_BYTES), site=site)
+    return Wish(
+        wanted=wanted, realm=realm, asked_s=int(now_s), valid_s=valid_s, nonce=os.urandom(NONCE_BYTES), site=site
+    )
 
 
 def _granted(
@@ -244,7 +246,12 @@ def _granted(
     # Step 3: check that the grant answers this request, and is not a replay of an earlier grant.
     check_grant(message, wish, enrolled.issuer)
     # Use the values that the operator has signed.
-    realm = replace(realm, issued_s=account["iat"], former=former_issuers(account))
+    realm = replace(
+        realm,
+        issued_s=account["iat"],
+        former=former_issuers(account),
+        batch_signatures=account.get("agentbus_batch_signatures") is True,
+    )
     return Credentials(
         pair=pair,
         jwt=issued.jwt,
@@ -344,7 +351,12 @@ class Renewal:
                 # A node with an expired enrolment cannot connect, so it must use its re-entry credentials.
                 if left_s > 0:
                     fresh = await renewed(
-                        speaker, held, self._clock(), valid_s=config.valid_s, timeout_s=config.timeout_s, site=self._holder.site
+                        speaker,
+                        held,
+                        self._clock(),
+                        valid_s=config.valid_s,
+                        timeout_s=config.timeout_s,
+                        site=self._holder.site,
                     )
                 else:
                     longest = min(longest, COME_BACK_S)

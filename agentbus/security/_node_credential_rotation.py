@@ -76,6 +76,7 @@ class Identity:
             former=realm.former_issuers,
             clock=clock,
         )
+        self.guard.batch_signatures = realm.batch_signatures
         self.electorate = Electorate(self.realm, lambda: self.credentials.realm.keys_of("enroller"))
         self._following = VoterSetFollower(self.electorate, self.realm, self.node)
         self._following.take(credentials.epoch_set)
@@ -206,6 +207,7 @@ class Identity:
         """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
         realm = credentials.realm
         self.guard.renew(credentials.enrolment, credentials.pair, realm.issuers, realm.former_issuers)
+        self.guard.batch_signatures = realm.batch_signatures
         self.credentials = credentials
         self._following.take(credentials.epoch_set)
 

@@ -376,7 +376,17 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
 
     async def ask() -> Credentials:
         async with Node(identity=Identity(joiner)) as node:
-            return await join(node, joiner, pair, wanted, showing, time(), valid_s=arguments.valid, on_puzzle=tell_of, site=arguments.site)
+            return await join(
+                node,
+                joiner,
+                pair,
+                wanted,
+                showing,
+                time(),
+                valid_s=arguments.valid,
+                on_puzzle=tell_of,
+                site=arguments.site,
+            )
 
     return asyncio.run(ask())
 

@@ -137,7 +137,9 @@ def decode_request(message: EnrolmentRequest) -> Request:
         proofs = _decode_proofs(message.proof) if message.admission == NEWCOMER else Proofs()
     except (DecodeError, ConfigurationError) as error:
         raise Unauthorized(f"not an enrolment request: {error}") from None
-    wish = Wish(wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce, site=told.site)
+    wish = Wish(
+        wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce, site=told.site
+    )
     return Request(
         wish=wish,
         body=message.wish,

@@ -34,9 +34,7 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
     imports = imports_of(public.realm, offline("streams", Kind.ACCOUNT).public, domains=bool(state.uplinks))
     revoked = {**state.revoked, **_former_sites(state)}
     former = [(former.key, former.role, former.until_s) for former in public.former]
-    claims = account_claims(
-        public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports
-    )
+    claims = account_claims(public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports)
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
 
 
@@ -46,7 +44,13 @@ def streams_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int, *, 
     room = state.disk_bytes * (servers or state.servers)  # Each replica of a stream counts.
     limits = AccountLimits(connections=connections, disk_bytes=room, memory_bytes=256 << 20, leaves=_leaves(state))
     key = offline("streams", Kind.ACCOUNT).public
-    claims = account_claims(key, f"{realm}-streams", limits, revoked=_former_sites(state), exports=exports_of(realm, domains=bool(state.uplinks)))
+    claims = account_claims(
+        key,
+        f"{realm}-streams",
+        limits,
+        revoked=_former_sites(state),
+        exports=exports_of(realm, domains=bool(state.uplinks)),
+    )
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
 
 
@@ -77,7 +81,9 @@ def accounts_config(
         public.system_account: system_account_jwt(state, offline, now_s),
         offline("streams", Kind.ACCOUNT).public: streams_jwt,
     }
-    return server_files.accounts(encode(own, operator, state.made_s), public.system_account, jwts, full=full, sites=bool(state.uplinks))
+    return server_files.accounts(
+        encode(own, operator, state.made_s), public.system_account, jwts, full=full, sites=bool(state.uplinks)
+    )
 
 
 def temporary_user(account: KeyPair, now_s: int, valid_s: int) -> tuple[KeyPair, str]:

@@ -48,7 +48,9 @@ def authority(realm: str, now: datetime) -> tuple[str, str]:
     return certificate.public_bytes(Encoding.PEM).decode(), _secret(key)
 
 
-def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime, *, routes: bool = True) -> tuple[str, str]:
+def server_certificate(
+    ca: str, ca_key: str, hosts: Sequence[str], now: datetime, *, routes: bool = True
+) -> tuple[str, str]:
     """Issue a server certificate for these hosts, and return it with its secret key in PEM format.
 
     With `routes`, the certificate also admits its holder to the realm's cluster. Raises `ConfigurationError`.
@@ -74,9 +76,7 @@ def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime
         .add_extension(x509.SubjectAlternativeName([_name(host) for host in hosts]), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs=False), critical=True)
-        .add_extension(
-            x509.ExtendedKeyUsage(uses), critical=False
-        )
+        .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(signing, SHA256())

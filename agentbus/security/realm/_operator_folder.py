@@ -31,7 +31,15 @@ from .._nkeys import KeyPair, Kind, key_of, public_nkey
 from ..electorate._codec import MAX_SEATS
 from ..electorate._model import VOTERS, Member
 from . import _server_config as server_files
-from ._account_jwts import FOR_EVER_S, MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
+from ._account_jwts import (
+    FOR_EVER_S,
+    MOVE_S,
+    SYSTEM_S,
+    accounts_config,
+    streams_account_jwt,
+    temporary_user,
+    users_account_jwt,
+)
 from ._certificates import hosts_of
 from ._identity_issuer import Wanted, issue_with_reentry
 from ._jwt import revocations, signing_keys
@@ -179,7 +187,11 @@ class RealmFolder:
                     f"{self.folder} is an old copy: the servers know newer signing keys. Use the folder in which "
                     "agentbus realm rotate was run last"
                 )
-            merged = {user: max(at, self.state.revoked.get(user, 0)) for user, at in revoked.items() if user not in self.state.former_sites}
+            merged = {
+                user: max(at, self.state.revoked.get(user, 0))
+                for user, at in revoked.items()
+                if user not in self.state.former_sites
+            }
             if merged.keys() - self.state.revoked.keys():
                 self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
 

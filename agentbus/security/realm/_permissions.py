@@ -272,7 +272,11 @@ def exports_of(realm: str, *, domains: bool = False) -> list[dict[str, str]]:
 
     Reference: NATS documentation, "Streams and services across accounts".
     """
-    services = [*SERVICES, *(f"{realm}.{kind}.>" for kind in KINDS), *(["$JS.*.API.>", f"{realm}.local.>"] if domains else [])]
+    services = [
+        *SERVICES,
+        *(f"{realm}.{kind}.>" for kind in KINDS),
+        *(["$JS.*.API.>", f"{realm}.local.>"] if domains else []),
+    ]
     inboxes = f"{realm}.in.>"
     return [
         *({"name": each, "subject": each, "type": "service", "response_type": "Stream"} for each in services),
@@ -283,7 +287,8 @@ def exports_of(realm: str, *, domains: bool = False) -> list[dict[str, str]]:
 def imports_of(realm: str, account: str, *, domains: bool = False) -> list[dict[str, str]]:
     """Return the matching imports of the users' account. `account` is the public key of the streams' account."""
     return [
-        {**{key: each[key] for key in ("name", "subject", "type")}, "account": account} for each in exports_of(realm, domains=domains)
+        {**{key: each[key] for key in ("name", "subject", "type")}, "account": account}
+        for each in exports_of(realm, domains=domains)
     ]
 
 

@@ -45,7 +45,9 @@ class ServerLimits:
     disk_bytes: int = 8 << 30
 
 
-def accounts(operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool, sites: bool = False) -> str:
+def accounts(
+    operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool, sites: bool = False
+) -> str:
     """The text of ``accounts.conf``.
 
     Args:

@@ -154,7 +154,9 @@ async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
 
 
 @asynccontextmanager
-async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float, url: str = "") -> AsyncGenerator[NatsTransport]:
+async def connect_as(
+    realm: RealmFolder, role: str, now_s: int, timeout_s: float, url: str = ""
+) -> AsyncGenerator[NatsTransport]:
     """Connect to the realm's account with a short-lived user of a role. The node's name is `OPERATOR_NODE`."""
     pair = KeyPair.create()
     wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role=role)
@@ -164,7 +166,9 @@ async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float
 
 
 @asynccontextmanager
-async def system_connection(realm: RealmFolder, now_s: int, timeout_s: float, inbox: str = "") -> AsyncGenerator[NatsTransport]:
+async def system_connection(
+    realm: RealmFolder, now_s: int, timeout_s: float, inbox: str = ""
+) -> AsyncGenerator[NatsTransport]:
     """A connection of the system account. Raises `NotConnected`, `Unauthorized`."""
     pair, user = realm.system_user(now_s)
     async with _link(realm, pair, user, timeout_s, inbox) as transport:

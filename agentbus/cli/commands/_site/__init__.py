@@ -79,7 +79,15 @@ def _rm_options(parser: ArgumentParser) -> None:
 
 _SUBCOMMANDS = {
     "init": Subcommand(summary="write the hub's configuration", configure=_init_options, execute=_changes.init),
-    "add": Subcommand(summary="write a site's folder, and let the hub copy its events", configure=_add_options, execute=blocking(_changes.add)),
+    "add": Subcommand(
+        summary="write a site's folder, and let the hub copy its events",
+        configure=_add_options,
+        execute=blocking(_changes.add),
+    ),
     "rm": Subcommand(summary="remove a site from the hub", configure=_rm_options, execute=blocking(_changes.remove)),
-    "ls": Subcommand(summary="list the sites with their link state and waiting events", configure=add_link, execute=blocking(_status.show)),
+    "ls": Subcommand(
+        summary="list the sites with their link state and waiting events",
+        configure=add_link,
+        execute=blocking(_status.show),
+    ),
 }

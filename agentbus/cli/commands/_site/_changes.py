@@ -45,7 +45,9 @@ def init(arguments: Namespace) -> int:
         from ._realm_folder import RealmSiteFolder
 
         if any(value is not None for value in (arguments.realm, arguments.listen, arguments.port)):
-            raise UsageError(f"the realm in {folder} has its own name and address. Leave out --realm, --listen and --port")
+            raise UsageError(
+                f"the realm in {folder} has its own name and address. Leave out --realm, --listen and --port"
+            )
         hub: SiteFolder = RealmSiteFolder.create(folder, arguments.hub)
         note("If the realm's servers are running, restart them, so that they accept sites.")
     else:

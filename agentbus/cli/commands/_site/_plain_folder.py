@@ -18,21 +18,21 @@ from typing import Any
 
 from agentbus._file_operations import replace_file
 from agentbus._subjects import check_name
-from agentbus.messaging._site_placement import HUB, Placement
-from agentbus.messaging._site_setup import set_up_streams
-from agentbus.transports._interface import Transport
-from agentbus.transports.nats._transport import NatsTransport
 from agentbus.errors import ConfigurationError
+from agentbus.messaging._site_placement import HUB, Placement
 from agentbus.messaging._site_server_config import (
-    site_limits,
     PINGS,
     config_text,
+    deny_settings,
     join_address,
     leaf_listener,
     server_name,
+    site_limits,
     split_address,
-    deny_settings,
 )
+from agentbus.messaging._site_setup import set_up_streams
+from agentbus.transports._interface import Transport
+from agentbus.transports.nats._transport import NatsTransport
 
 STATE = "sites.json"
 _USER = "site"

@@ -1,0 +1,135 @@
+"""The files that `agentbus site` writes, and its answers to bad input. tests/interop/check_sites.py runs servers."""
+
+import json
+
+import pytest
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from agentbus._subjects import matches
+from agentbus.cli._main import parse
+from agentbus.cli.commands._site._plain_folder import PlainSiteFolder
+from agentbus.errors import AgentBusError
+from agentbus.security import Credentials
+from agentbus.security.realm import Layout, RealmFolder, create
+from agentbus.security.realm._jwt import decode, revocations
+from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
+
+NOW_S = 1_800_000_000
+NORTH = {
+    "alone_s": 3 * 86400,
+    "hosts": ["north.example"],
+    "listen": "127.0.0.1",
+    "port": 4223,
+    "hub": "",
+    "buckets": [],
+}
+
+
+def run(*words):
+    execute, arguments = parse([str(word) for word in words])
+    return execute(arguments)
+
+
+def settings(path):
+    lines = (line.partition(": ") for line in path.read_text().splitlines())
+    return {key: json.loads(value) for key, _, value in lines if key.isidentifier()}
+
+
+@pytest.fixture
+def hub(tmp_path):
+    run("site", "init", tmp_path, "--hub", "hub.example:7422", "--realm", "shop")
+    PlainSiteFolder(tmp_path).write_site("north", NORTH)
+    return tmp_path
+
+
+@pytest.fixture
+def realm(tmp_path):
+    realm = create(tmp_path, Layout(realm="shop"), now_s=NOW_S)
+    make_hub(realm, "hub.example:7422", NOW_S)
+    write_site(realm, "north", NOW_S, **NORTH)
+    return realm
+
+
+def test_the_uplink_denies_stored_subjects_and_acknowledgements_but_not_shards(hub):
+    north = settings(hub / "sites" / "north" / "server.conf")
+    (remote,) = north["leafnodes"]["remotes"]
+    assert (north["jetstream"]["domain"], settings(hub / "hub" / "server.conf")["jetstream"]["domain"]) == (
+        "north",
+        "hub",
+    )
+    assert remote["url"].endswith("@hub.example:7422")
+    assert remote["deny_imports"] == remote["deny_exports"]
+    assert {"shop.log.>", "shop.dead.>", "shop.seen.>", "shop.content.>", "$JS.ACK.>"} <= {*remote["deny_exports"]}
+    assert "shop.shard.>" not in remote["deny_exports"]
+
+
+@pytest.mark.parametrize(
+    ("words", "cause"),
+    [
+        (("add", "north"), "exists already"),
+        (("add", "North"), "exists already"),
+        (("add", "hub"), "reserved for the hub"),
+        (("add", "API"), "reserved for JetStream"),
+        (("add", "north.east"), "letters, digits"),
+        (("add", "south", "--update"), "no site 'south'"),
+        (("add", "south", "--hub", "nowhere"), "HOST:PORT"),
+        (("add", "south", "--bucket", "till"), "with identities"),
+        (("rm", "south"), "these sites: north"),
+        (("init", "--hub", "hub.example:7422"), "holds a hub already"),
+    ],
+)
+def test_bad_input_names_its_cause_and_changes_nothing(hub, words, cause):
+    before = {path: path.read_bytes() for path in hub.rglob("*") if path.is_file()}
+    with pytest.raises(AgentBusError, match=cause):
+        run("site", words[0], hub, *words[1:])
+    assert {path: path.read_bytes() for path in hub.rglob("*") if path.is_file()} == before
+
+
+def test_a_site_has_its_own_certificate_which_cannot_join_the_cluster(realm):
+    tls = realm.folder / "sites" / "north" / "tls"
+    extensions = x509.load_pem_x509_certificate((tls / "server.pem").read_bytes()).extensions
+    assert "north.example" in [
+        name.value for name in extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    ]
+    assert list(extensions.get_extension_for_class(x509.ExtendedKeyUsage).value) == [ExtendedKeyUsageOID.SERVER_AUTH]
+    assert (tls / "server.key").read_text() != (realm.folder / "servers" / "tls" / "server.key").read_text()
+
+
+@pytest.mark.parametrize(
+    ("call", "allowed"),
+    [
+        ("$JS.hub.API.STREAM.MSG.GET.KV_shop_seats", True),
+        ("$JS.hub.API.CONSUMER.CREATE.agentbus_shop_out.copy", True),
+        ("$JS.hub.API.STREAM.MSG.GET.agentbus_shop_log", False),
+        ("$JS.hub.API.CONSUMER.CREATE.agentbus_shop_log.copy", False),
+        ("$JS.hub.API.STREAM.PURGE.agentbus_shop_out", False),
+        ("$JS.hub.API.STREAM.DELETE.KV_shop_seats", False),
+        ("$JS.south.API.CONSUMER.CREATE.agentbus_shop_out.copy", False),
+        ("$JS.COPY.south.hub.S.1", False),
+        ("$SYS.REQ.CLAIMS.UPDATE", False),
+    ],
+)
+def test_a_site_may_send_only_what_its_work_needs(realm, call, allowed):
+    users = [decode(path.read_text().splitlines()[1])["nats"] for path in realm.folder.glob("sites/north/*.creds")]
+    assert [user["allowed_connection_types"] for user in users] == [["LEAFNODE"]] * 3
+
+    def among(patterns):
+        return any(matches(pattern, call) for pattern in patterns)
+
+    assert any(among(user["pub"]["allow"]) and not among(user["pub"].get("deny", ())) for user in users) == allowed
+
+
+def test_removing_a_site_revokes_its_key_in_all_accounts(realm):
+    key = realm.state.sites["north"].key
+    remove_site(realm, "north", NOW_S)
+    accounts = settings(realm.folder / "servers" / "accounts.conf")["resolver_preload"].values()
+    assert [key in revocations(decode(jwt)) for jwt in accounts] == [True] * 3
+    assert RealmFolder(realm.folder).public.sites == {}
+
+
+def test_an_identity_that_is_enrolled_for_a_site_has_its_reserve(realm):
+    path = realm.folder / "till.id"
+    run("identity", "enroll", path, "--realm-dir", realm.folder, "--node", "till", "--site", "north")
+    enrolled = Credentials.load(path).enrolled
+    assert enrolled.expires_s - enrolled.issued_s == 3 * 86400 + 3600
