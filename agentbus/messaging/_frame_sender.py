@@ -211,7 +211,7 @@ class FrameSender:
             reply = f"{self.inbox}_{number}_1{self.reply_end}"
         try:
             body = encode_one(head, payload, deadline_ms, answer, lane.asking)
-            self.transport.send(subject, self._signed(body, subject, reply, lane.source), reply)
+            self.transport.send(subject, self._on_wire(body, subject, reply, lane.source), reply)
         except (AgentBusError, ValueError, TypeError) as error:
             self._unsent(subject, error, calls, Frame(*head, [payload], answers=[answer] if answer else ()))
             return
@@ -276,22 +276,28 @@ class FrameSender:
         """Return the frame's bytes on the wire. Raises `Unauthorized` if the guard refuses the sender."""
         for take in self._sealed_takers:
             take(subject, frame)
-        return self._signed(encode_frame(frame), subject, reply, frame.source, durable=durable)
+        return self._on_wire(encode_frame(frame), subject, reply, frame.source, durable=durable)
 
     def seal_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
-        """Like `seal`, for one durable event. `lane` provides the type and the sender, and must be empty."""
+        """Like `seal`, for one durable event. See `encode_event`."""
+        return self._on_wire(
+            self.encode_event(lane, payload, cause, number), lane.subject, "", lane.source, durable=True
+        )
+
+    def encode_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
+        """Return the unsigned frame of one durable event. `lane` provides the type and the sender, and is empty."""
         if cause or self._sealed_takers:
             lane.put(payload, cause)
             frame, _ = lane.take(self.epoch, number, self.clock_us())
-            body = self.seal(lane.subject, frame, durable=True)
+            for take in self._sealed_takers:
+                take(lane.subject, frame)
             self.causes.sent(lane.subject, frame)
-            return body
+            return encode_frame(frame)
         head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
-        body = self._signed(encode_one(head, payload, 0, 0, None), lane.subject, "", lane.source, durable=True)
         self.causes.sent_event(lane.subject, head)
-        return body
+        return encode_one(head, payload, 0, 0, None)
 
-    def _signed(self, body: bytes, subject: str, reply: str, source: str, *, durable: bool = False) -> bytes:
+    def _on_wire(self, body: bytes, subject: str, reply: str, source: str, *, durable: bool = False) -> bytes:
         if self.guard is None:
             return PLAIN + body
         return SEALED + self.guard.seal(
