@@ -377,7 +377,7 @@ class Delegation(RequestCall, Generic[R]):
         """Handle an error reply from a plain NATS client."""
         self.happened(Declined("", error))
 
-    def nobody(self) -> None:
+    def nobody(self, note: str = "") -> None:
         """Handle the broker's report that no agent bids for this type."""
         self.happened(Nobody())
 

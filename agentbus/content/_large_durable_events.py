@@ -14,6 +14,8 @@ from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import LargeMessage
+from ..messaging._site_streams import ContentPending
+from ..transports._domains import DomainTransport
 from ..transports._interface import RestrictedTransport
 from ._file_dag import FileBuilder
 
@@ -21,6 +23,10 @@ HEAD = 1024
 """The maximum size of the headers of a piece, in bytes."""
 AT_ONCE = 8
 """The number of pieces that are sent concurrently."""
+COPY_S = 60.0
+"""Seconds for which a payload may arrive after its event, even if all sources seem to be up to date."""
+MAX_AWAITED = 16384
+"""The number of missing payloads that are remembered."""
 
 
 class DurablePayloadStore:
@@ -30,6 +36,7 @@ class DurablePayloadStore:
         self._bus = bus
         self._streams = streams
         self._prefix = f"{bus.subjects.realm}.content."
+        self._missed_s: dict[str, float] = {}  # when the payload at a location was first found missing
 
     async def add(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
         """Store the payload of a message.
@@ -59,8 +66,8 @@ class DurablePayloadStore:
         except StorageFull as error:
             await self._remove(where)
             raise StorageFull(
-                f"{kind} of {len(payload)} bytes was not published, as {self._streams.content} has no room for it. "
-                "Raise max_bytes of that stream, or publish an address of `content.put`"
+                f"{kind} of {len(payload)} bytes was not published, as {self._streams.content_written} has no room "
+                "for it. Raise max_bytes of that stream, or publish an address of `content.put`"
             ) from error
         except Unauthorized as error:
             raise Unauthorized(
@@ -98,29 +105,47 @@ class DurablePayloadStore:
         """Purge the stored pieces of a message, if this node is allowed to. Otherwise they expire later."""
         if self._may_purge:
             with suppress(AgentBusError):
-                await self._bus.transport.purge(self._streams.content, f"{self._prefix}{where}.*")
+                await self._bus.transport.purge(self._streams.content_written, f"{self._prefix}{where}.*")
 
     async def fetch(self, told: LargeMessage) -> bytes:
         """Read the payload of a message.
 
         Raises:
+            ContentPending: The payload is still on its way from an outbox.
             ContentNotFound: The stream has dropped the payload.
             ContentInvalid: The payload does not match the address or size in the message.
             StorageFailed, NotConnected, Unauthorized: The stream cannot be read.
         """
         pieces: list[bytes] = []
         size = 0
+        may_arrive = await self._may_arrive(told.store)  # first, because the payload can arrive between two reads
         while size < told.size:
             subject = f"{self._prefix}{told.store}.{len(pieces)}"
             piece = await self._bus.transport.after(self._streams.content, subject, 0)
             if piece is None or not piece.body:
+                if may_arrive:
+                    if len(self._missed_s) >= MAX_AWAITED:
+                        self._missed_s.clear()
+                    self._missed_s.setdefault(told.store, self._bus.loop.time())
+                    raise ContentPending(f"the content of this {told.type} has not been copied to this site yet")
                 raise ContentNotFound(f"{self._streams.content} has dropped the content of this {told.type}")
             pieces.append(piece.body)
             size += len(piece.body)
+        self._missed_s.pop(told.store, None)
         payload = b"".join(pieces)
         if size != told.size or await asyncio.to_thread(_address, payload) != told.root:
             raise ContentInvalid(f"the content of this {told.type} was replaced by something else")
         return payload
+
+    async def _may_arrive(self, where: str) -> bool:
+        """Return whether a source could still deliver the payload at a location."""
+        transport, now_s = self._bus.transport, self._bus.loop.time()
+        if self._streams.place is None or not isinstance(transport, DomainTransport):
+            return False
+        if now_s - self._missed_s.get(where, now_s) < COPY_S:
+            return True
+        content = await transport.stream_layout(self._streams.content)
+        return content is None or any(source.lag or not source.active for source in content.sources.values())
 
 
 def _address(payload: bytes) -> bytes:

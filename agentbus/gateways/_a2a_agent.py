@@ -28,6 +28,7 @@ from ..agents._handler_context import Context
 from ..conversations import Ask, Part
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, TurnCancelled, Unauthorized
+from ..messaging._site_placement import site_of
 from ..storage import Bucket
 from ._a2a_task import ENDED, text_of_part
 from ._external import CONNECT_S, cause_of, checked_headers, checked_url
@@ -147,7 +148,9 @@ class A2aAgent(Agent):
 
     async def _storage(self, ctx: Context) -> Bucket:
         if self._bucket is None:
-            self._bucket = await Bucket.open(ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES)
+            self._bucket = await Bucket.open(
+                ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(ctx.transport)
+            )
         return self._bucket
 
 

@@ -14,6 +14,7 @@ from starlette.requests import HTTPConnection
 
 from ..agents._handler_context import Context
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
+from ..messaging._site_placement import site_of
 from ..storage import Bucket
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
@@ -56,4 +57,6 @@ class Frontend:
 
     async def bucket(self) -> Bucket:
         """Open the bucket in which the gateway may write keys that start with its name. Keep the result."""
-        return await Bucket.open(self.ctx.transport, BUCKET, realm=self.ctx.realm, max_bytes=BUCKET_BYTES)
+        return await Bucket.open(
+            self.ctx.transport, BUCKET, realm=self.ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(self.ctx.transport)
+        )

@@ -131,7 +131,7 @@ class GatherCall(RequestCall, Generic[R]):
     def refused(self, error: AgentBusError) -> None:
         self.missed("", error)
 
-    def nobody(self) -> None:
+    def nobody(self, note: str = "") -> None:
         self._end()
 
     def expire(self) -> None:

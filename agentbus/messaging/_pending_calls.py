@@ -38,6 +38,7 @@ class CallRegistry:
     Attributes:
         open: The open calls by sequence number. `get` and `pop` are the methods of this dict.
         meant: Returns a known agent whose name resembles a name without responders, or an empty string.
+        elsewhere: Returns a sentence about uplinks for errors about a missing agent, or an empty string.
         left: The ports of calls that were abandoned before their reply, by number. The oldest are forgotten.
         unheard: Handles "no responders" for frames that are not requests.
         unsigned: Called for each call that has had no heartbeat when a check first finds it.
@@ -52,6 +53,7 @@ class CallRegistry:
         self.get = self.open.get
         self.pop = self.open.pop
         self.meant: Callable[[str], str] = lambda _: ""
+        self.elsewhere: Callable[[], str] = str
         self.unsigned: Callable[[RequestCall], None] = lambda _: None
         self.left: dict[int, ControlPort] = {}
         self.unheard = NoResponderTracker(deadlines)
@@ -133,7 +135,7 @@ class CallRegistry:
             if meant:
                 call.fail(NoResponders(f"nobody answers {call.what}: did you mean {meant!r}?"))
             else:
-                call.nobody()
+                call.nobody(self.elsewhere())
 
     def failed(self, first: int, count: int, error: AgentBusError) -> None:
         """Pass an error to the calls of the frame that has `count` requests, numbered from `first`."""

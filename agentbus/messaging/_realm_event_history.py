@@ -24,6 +24,8 @@ from ..errors import AgentBusError, said
 from ..transports._interface import Consumption, RestrictedTransport, Transport
 from ..transports._stream_specs import ONE, StoredMessage, StreamLimits, StreamSpec, default
 from ._bus import Bus
+from ._site_placement import locate
+from ._site_streams import placed_history
 
 HISTORY_BYTES = 32 << 20
 HISTORY_S = 86400.0
@@ -50,6 +52,11 @@ def history_spec(realm: str, replicas: int = ONE) -> StreamSpec:
     """Describe the history stream. When it is full, it drops its oldest entries."""
     limits = StreamLimits(max_bytes=default(HISTORY_BYTES), max_age_s=default(HISTORY_S), replicas=replicas)
     return StreamSpec(name=f"agentbus_{realm}_history", subjects=(f"{realm}.history.>",), limits=limits, shrink=False)
+
+
+async def ensure_history(transport: Transport, realm: str, replicas: int = ONE) -> None:
+    """Create the history stream. At a hub, it also copies those of the sites. Raises `StorageFailed`."""
+    await transport.ensure_stream(placed_history(await locate(transport, realm), history_spec(realm, replicas)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +124,7 @@ async def follow_history(
             receiver(entry)
 
     spec = history_spec(realm)
-    await transport.ensure_stream(spec)
+    await ensure_history(transport, realm)
     return await transport.follow(spec.name, spec.subjects, receive, after=after)
 
 
@@ -274,7 +281,7 @@ class HistoryWriter:
                 await asyncio.sleep(EQUAL_S)
             if not self._created:
                 try:
-                    await transport.ensure_stream(history_spec(self._bus.subjects.realm, self.replicas))
+                    await ensure_history(transport, self._bus.subjects.realm, self.replicas)
                     self._created = True
                 except AgentBusError:  # the stream may exist although this user may not create it
                     self._works = False

@@ -264,11 +264,11 @@ class StreamingCall(RequestCall):
             self.reading.put((self._flow(self.of) if self.of else None, None, error))
             self._close()
 
-    def nobody(self) -> None:
+    def nobody(self, note: str = "") -> None:
         if self._several:
             self._close()
         else:
-            super().nobody()
+            super().nobody(note)
 
     def expire(self) -> None:
         now, reading = self.future.get_loop().time(), self.reading

@@ -280,10 +280,10 @@ class RequestCall:
         note = f" (an unsigned answer was ignored; {WITHOUT_FRAMES})"
         self.what = self.what.removesuffix(note) + note
 
-    def nobody(self) -> None:
-        """Handle the broker's "no responders"."""
+    def nobody(self, note: str = "") -> None:
+        """Handle the broker's "no responders". `note` is appended to the error."""
         hint = "is the agent running in this realm? `agentbus ps` lists the running agents."
-        self.fail(NoResponders(f"nobody answers {self.what}: {hint}"))
+        self.fail(NoResponders(f"nobody answers {self.what}: {hint}{note}"))
 
 
 def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:

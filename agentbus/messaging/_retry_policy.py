@@ -44,7 +44,7 @@ class Attempts:
 
     def next(self, now_s: float) -> Attempts:
         """Return a copy with one more attempt, which starts now."""
-        return Attempts(self.begun + 1, self.charged + 1, self.first_s or now_s)
+        return Attempts(self.begun + 1, self.charged + 1, (self.begun and self.first_s) or now_s)
 
     def excused(self) -> Attempts:
         """Return a copy in which the current attempt is not charged."""

@@ -14,6 +14,7 @@ import time
 from dataclasses import fields, replace
 
 from .._subjects import type_token
+from ..errors import ContentNotFound
 from ..transports._domains import DomainTransport
 from ..transports._interface import Transport
 from ..transports._stream_specs import StreamLimits, StreamSource, StreamSpec, default, is_default
@@ -21,6 +22,10 @@ from ._site_placement import HUB_KEY, SITES_KEY, Placement, outbox_name
 
 _TURN = type_token("agentbus.wire.v1.TurnAsked")
 _RETURNED = type_token("agentbus.wire.v1.ReturnedEvent")
+
+
+class ContentPending(ContentNotFound):
+    """The payload of a large event has not been copied to this place yet."""
 
 
 def content_outbox_name(realm: str) -> str:

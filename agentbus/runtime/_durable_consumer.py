@@ -166,9 +166,9 @@ class DurableConsumer:
 
     async def _join(self, job: Job, event: ReturnedEvent) -> None:
         """Fetches the second half of a large event."""
-        subject = self._bus.subjects.durable(REST_TYPE)
+        stream, subject = self._realm.streams.stored_at(self._bus.subjects.durable(REST_TYPE))
         try:
-            rest = await self._bus.transport.after(self._realm.streams.log, subject, event.rest - 1)
+            rest = await self._bus.transport.after(stream, subject, event.rest - 1)
         except AgentBusError:
             job.retry(self._spec.backoff.delay_s(job.attempt))
             return

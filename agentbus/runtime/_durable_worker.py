@@ -24,6 +24,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from .._backoff import backoff_s
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec
 from ..agents._handler_context import Context
@@ -44,6 +45,7 @@ from ..messaging._large_message_receiver import LargeJob
 from ..messaging._large_message_sender import SLOWEST
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
+from ..messaging._site_streams import ContentPending
 from ..observability._counters import Backlog
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
@@ -57,6 +59,8 @@ SETTLED = 16384
 """The number of settled events that are remembered. Up to twice as many may be stored."""
 EXCUSE_S = 1.0
 """The time limit in seconds for recording that a handler was cancelled."""
+CONTENT_POLL_S = (0.05, 5.0)
+"""The first and the longest pause in seconds of an event whose content has not arrived at this site."""
 
 
 _FIRST = Attempts(begun=1, charged=1)
@@ -211,15 +215,14 @@ class DurableWorker(BehaviorWorker):
             await self._give_up(job, error, 0)
             return
         # The attempt is counted before its handler starts. The module docstring explains why.
-        attempts: Attempts | None = _FIRST
+        attempts = _FIRST
         attempt = self._first
         if job.attempt > 1 or self.on_spec.exact:
-            attempts = await self._next_attempt(job)
-            if attempts is None:
+            started = await self._next_attempt(job)
+            if started is None:
                 return
-            # The first delivery may have reached a handler of another process, so a second one counts as a further
-            # attempt.
-            attempt = max(attempts.begun, min(job.attempt, 2)), self._patience.spent(attempts)
+            attempts, number = started
+            attempt = number, self._patience.spent(attempts)
         context = Context(self.host, inbound, 0, attempt)
         try:
             await self.handler(message, context)
@@ -247,6 +250,8 @@ class DurableWorker(BehaviorWorker):
         assert arrivals is not None  # otherwise the event would have been refused
         try:
             return await arrivals.stored(inbound, full_name(self.spec.type))
+        except ContentPending:
+            await self._await_content(job)
         except (ContentFailed, SchemaMismatch, PayloadTooLarge) as error:
             await self._give_up(job, error, 0)
         except AgentBusError as error:
@@ -256,6 +261,15 @@ class DurableWorker(BehaviorWorker):
             self._retry(job, 0.0)
             raise
         return None
+
+    async def _await_content(self, job: Job) -> None:
+        """Postpones an event until its content has arrived. The stored entry shows that no attempt was made."""
+        try:
+            with suppress(AgentBusError):
+                if not (await self._log.of(job, 1)).first_s:
+                    await self._log.save(job, Attempts(first_s=self._now_s()))
+        finally:
+            self._retry(job, backoff_s(job.attempt - 1, *CONTENT_POLL_S))
 
     # -- attempts --------------------------------------------------------------------------------------------------
 
@@ -267,8 +281,8 @@ class DurableWorker(BehaviorWorker):
     def _now_s(self) -> float:
         return self.host.port.bus.clock_us() / 1e6
 
-    async def _next_attempt(self, job: Job) -> Attempts | None:
-        """Stores and returns the attempt that starts now. Returns None if the job was settled instead."""
+    async def _next_attempt(self, job: Job) -> tuple[Attempts, int] | None:
+        """Stores the attempt that starts now, and returns it with its number. Returns None if the job was settled."""
         before: Attempts | None = None
         try:
             before = await self._log.of(job, self.on_spec.max_deliver)
@@ -294,7 +308,8 @@ class DurableWorker(BehaviorWorker):
             text = f"attempt {before.begun} did not finish because its process died or was disconnected"
             await self._give_up(job, HandlerFailed(text, error_type="Lost"), before.begun)
             return None
-        return attempts
+        # Unless an entry says otherwise, the first delivery may have reached a handler of another process.
+        return attempts, attempts.begun if before.first_s else max(attempts.begun, min(job.attempt, 2))
 
     def _cut_off(self, job: Job, attempts: Attempts) -> None:
         """Returns an event whose handler was cancelled by a stop or restart. This does not count as a failure."""

@@ -39,6 +39,7 @@ from ..messaging._dead_letters import DeadLetters
 from ..messaging._inbound_message import is_traceparent
 from ..messaging._sending_port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
+from ..messaging._site_placement import site_of
 from ..observability._counters import ActivityTracker, AgentStatistics, NodeStatistics
 from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
@@ -408,6 +409,11 @@ class Node(Speaker):
         return self._transport
 
     @property
+    def site(self) -> str:
+        """The JetStream domain of the node's server, which names its site. It is empty if the server has none."""
+        return site_of(self._transport)
+
+    @property
     def drain_s(self) -> float:
         """Seconds that running handlers may continue after a stop."""
         return self._hosted.drain_s
@@ -505,6 +511,7 @@ class Node(Speaker):
     def _on_link(self, state: LinkState, why: str) -> None:
         if state is LinkState.CONNECTED:
             self.connections += 1
+            self._connection.check_setup()
         expected = state in (LinkState.CONNECTED, LinkState.CONNECTING) or self._course.state in ("stopping", "stopped")
         (self.log.info if expected else self.log.warning)("link", state=state.value, why=why)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ from ..messaging._durable_streams import DurableStreams
 from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._sending_port import Port
 from ..messaging._serialization import AgentFailed, full_name
+from ..messaging._site_monitor import SiteMonitor
+from ..messaging._site_placement import cut_off_hint
 from ..transports._interface import FrameGuard, StreamLimits, Transport
 from ._contextvar_isolation import CleanContexts
 from ._failure_reports import FailureReporter
@@ -77,6 +80,8 @@ class NodeConnection:
         self._clock = clock
         self._max_hops = max_hops
         self._content_folder = Path(content).absolute() if content is not None else None
+        self._sites: SiteMonitor | None = None
+        self._has_published = False
         self._stream_limits = durable or StreamLimits()
         self._sender_limits = limits or (Limits() if self.guard is not None else None)
 
@@ -96,6 +101,7 @@ class NodeConnection:
         )
         self.reporting.history = bus.shared(HistoryWriter)
         self.reporting.history.replicas = self._stream_limits.replicas
+        bus.calls.elsewhere = partial(cut_off_hint, self.transport)
         bus.on_unheard = self.reporting.unheard
         bus.pending.on_late = self.reporting.stood_still
         if self._identity is not None:
@@ -103,9 +109,25 @@ class NodeConnection:
         self.streams = DurableStreams(self.transport, self._subjects, self._stream_limits)
         bus.shared(CleanContexts)
         self.stream_watch = StreamMonitor(self.transport, self.streams, log, dead=self._identity is None)
-        self.streams.when_ready = self.stream_watch.begin
-        self.port = Port(bus, bus.node, self.streams.ensure)
+        self._sites = SiteMonitor(bus, self.streams, log)
+        self.streams.when_ready = self._streams_ready
+        self.port = Port(bus, bus.node, self._before_publishing)
         self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
+
+    def check_setup(self) -> None:
+        """Checks soon that no leaf node has a second log. This does nothing until the node uses the log."""
+        if self._sites is not None:
+            self._sites.probe_soon()
+
+    def _streams_ready(self) -> None:
+        self.stream_watch.begin()
+        self.check_setup()
+
+    async def _before_publishing(self) -> None:
+        if not self._has_published:
+            self._has_published = True
+            self.check_setup()
+        await self.streams.ensure()
 
     def open(self, key_holders: Callable[[], Sequence[object]]) -> None:
         """Subscribes to replies and enables large messages. Raises `ConfigurationError` if the guard belongs to another
@@ -124,6 +146,8 @@ class NodeConnection:
 
     async def close(self, *, crash: bool = False) -> None:
         """Closes all components that were created, and then the transport. With `crash`, nothing is flushed."""
+        if self._sites is not None:
+            self._sites.end()
         if hasattr(self, "content_door"):
             await self.content_door.close()
         if hasattr(self, "bus"):

@@ -13,6 +13,7 @@ from dataclasses import replace
 from .._subjects import check_name
 from .._validation import check_bytes, count
 from ..errors import ConfigurationError
+from ..messaging._site_placement import hub_transport
 from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
 from ..transports._stream_specs import FOREVER
 from ._codec import decode_attest, decode_entry, encode
@@ -43,13 +44,17 @@ class Journal:
         limits: StreamLimits | None = None,
         timeout_s: float = 5.0,
     ) -> None:
-        self._transport = transport
+        self._transport, self._realm = transport, realm
         self._root = f"{check_name(realm, 'realm')}.shard.{job.name}"
         self._limits = replace(limits or StreamLimits(max_age_s=FOREVER), replicas=job.replicas)
         self._timeout_s = timeout_s
         self.job = job
         self.inputs_stream = f"agentbus_{realm}_shard_{job.name}_in"
         self.results_stream = f"agentbus_{realm}_shard_{job.name}_out"
+
+    async def _streams(self) -> Transport:
+        """Return the transport for the job's streams, which a realm with sites has at its hub."""
+        return await hub_transport(self._transport, self._realm)
 
     async def ensure(self) -> None:
         """Creates the streams if they are missing. Raises `StorageFailed`, `NotConnected`."""
@@ -58,7 +63,7 @@ class Journal:
             (self.results_stream, (f"{self._root}.out.*", f"{self._root}.ok.*.*")),
         )
         for name, subjects in specs:
-            await self._transport.ensure_stream(
+            await (await self._streams()).ensure_stream(
                 StreamSpec(
                     name=name,
                     subjects=subjects,
@@ -82,7 +87,7 @@ class Journal:
         check_bytes("body", body)
         if not 0 <= shard < self.job.shards:
             raise ConfigurationError(f"job {self.job.name!r} has shards 0 to {self.job.shards - 1}, no shard {shard!r}")
-        stored = await self._transport.store(
+        stored = await (await self._streams()).store(
             f"{self._root}.in.{shard}", body, message_id=message_id, expected=expected, timeout_s=self._timeout_s
         )
         return stored.sequence
@@ -91,7 +96,7 @@ class Journal:
         """Return up to `limit` inputs of a shard after the sequence number `after`, each with its sequence number."""
         found: list[tuple[int, bytes]] = []
         while len(found) < limit:
-            message = await self._transport.after(
+            message = await (await self._streams()).after(
                 self.inputs_stream, f"{self._root}.in.{shard}", after, timeout_s=self._timeout_s
             )
             if message is None:
@@ -102,12 +107,16 @@ class Journal:
 
     async def oldest_input(self) -> int:
         """Return the sequence number of the oldest stored input of any shard, or 0 if there is none."""
-        message = await self._transport.after(self.inputs_stream, f"{self._root}.in.*", 0, timeout_s=self._timeout_s)
+        message = await (await self._streams()).after(
+            self.inputs_stream, f"{self._root}.in.*", 0, timeout_s=self._timeout_s
+        )
         return message.sequence if message else 0
 
     async def check(self) -> Mapping[int, int]:
         """Like `counts`, but raise `ConfigurationError` if there are inputs for more shards than the job has."""
-        counts = await self._transport.subjects(self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s)
+        counts = await (await self._streams()).subjects(
+            self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s
+        )
         numbers = [int(number) for subject in counts if (number := subject.rpartition(".")[2]).isdecimal()]
         if (most := max(numbers, default=0)) >= self.job.shards:
             raise ConfigurationError(
@@ -118,7 +127,9 @@ class Journal:
 
     async def counts(self) -> Mapping[int, int]:
         """Return the number of inputs of each shard that has any."""
-        counts = await self._transport.subjects(self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s)
+        counts = await (await self._streams()).subjects(
+            self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s
+        )
         return self._counts(counts)
 
     def _counts(self, counts: Mapping[str, int]) -> Mapping[int, int]:
@@ -134,7 +145,7 @@ class Journal:
             StorageFailed: The write was not acknowledged. It may have been stored.
             PayloadTooLarge: The results and the checkpoint do not fit into one message.
         """
-        stored = await self._transport.store(
+        stored = await (await self._streams()).store(
             f"{self._root}.out.{shard}",
             encode(entry),
             message_id=message_id,
@@ -145,7 +156,7 @@ class Journal:
 
     async def attest(self, shard: int, attest: Attest) -> None:
         """Store an attestation, which states that a segment is correct."""
-        await self._transport.store(
+        await (await self._streams()).store(
             f"{self._root}.ok.{shard}.{attest.by.name}",
             encode(attest),
             message_id=f"{self._root}.ok.{shard}.{attest.segment}.{attest.by}",
@@ -154,28 +165,28 @@ class Journal:
 
     async def entry(self, shard: int, sequence: int) -> Claim | Segment | None:
         """Return the log entry with this sequence number, or None if it is missing or cannot be decoded."""
-        message = await self._transport.after(
+        message = await (await self._streams()).after(
             self.results_stream, f"{self._root}.out.{shard}", sequence - 1, timeout_s=self._timeout_s
         )
         return decode_entry(message.body) if message is not None and message.sequence == sequence else None
 
     async def next(self, shard: int, after: int) -> tuple[int, Claim | Segment | None] | None:
         """Return the first log entry after the sequence number `after`, or None if there is none."""
-        message = await self._transport.after(
+        message = await (await self._streams()).after(
             self.results_stream, f"{self._root}.out.{shard}", after, timeout_s=self._timeout_s
         )
         return None if message is None else (message.sequence, decode_entry(message.body))
 
     async def last(self, shard: int) -> int:
         """Return the sequence number of the last entry of a shard's log, or 0 if the log is empty."""
-        message = await self._transport.last(
+        message = await (await self._streams()).last(
             self.results_stream, f"{self._root}.out.{shard}", timeout_s=self._timeout_s
         )
         return message.sequence if message else 0
 
     async def next_attest(self, shard: int, after: int) -> tuple[int, Attest | None] | None:
         """Return the first attestation of a shard after the sequence number `after`, or None if there is none."""
-        message = await self._transport.after(
+        message = await (await self._streams()).after(
             self.results_stream, f"{self._root}.ok.{shard}.*", after, timeout_s=self._timeout_s
         )
         return None if message is None else (message.sequence, decode_attest(message.body))
@@ -196,7 +207,9 @@ class Journal:
                     reader(shard, message.sequence, attest)
 
         filters = (f"{self._root}.out.*", f"{self._root}.ok.*.*")
-        return await self._transport.follow(self.results_stream, filters, receive, after=0, timeout_s=self._timeout_s)
+        return await (await self._streams()).follow(
+            self.results_stream, filters, receive, after=0, timeout_s=self._timeout_s
+        )
 
     def _shard(self, subject: str, token: int) -> int | None:
         word = subject.split(".")[token]

@@ -16,8 +16,10 @@ from collections.abc import Callable, Sequence
 
 from .._subjects import check_name, check_subject
 from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
+from ..transports._domains import uplink_hint
 from ..transports._interface import RestrictedTransport, StoredMessage, StreamLimits, StreamSpec, Transport, Write
 from ..transports._stream_specs import FOREVER, MARKER, ONE, default
+from ._bucket_placement import transport_for
 from ._change_watcher import Watch
 from ._store_interface import Delete, Entry, Put
 
@@ -65,6 +67,7 @@ class Bucket:
         timeout_s: float = 5.0,
         new_id: Callable[[], str] | None = None,
         shrink: bool = False,
+        site: str | None = None,
     ) -> Bucket:
         """Open the bucket, and create it if it does not exist.
 
@@ -80,15 +83,19 @@ class Bucket:
             shrink: Whether smaller values of `history`, `replicas` and `max_bytes` apply to an existing bucket, which
                 may lose data. By default the bucket keeps the larger values. It always keeps a value that you do not
                 pass.
+            site: The site that stores the bucket, usually `Node.site`. By default, a realm with sites stores the
+                bucket at its hub, so a site needs its uplink to use the bucket.
 
         Raises:
-            ConfigurationError: The name is invalid, or `history` is out of range.
+            ConfigurationError: The name is invalid, `history` is out of range, or `site` is not given although the
+                node's site has a bucket of this name.
             StorageFailed: The stream could not be created.
             NotConnected: There was no connection within the timeout.
         """
         if not 1 <= history <= 64:
             raise ConfigurationError(f"history={history} is out of range. A bucket keeps 1 to 64 revisions of a key")
         full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
+        transport = await transport_for(transport, realm, name, site)
         bucket = cls(transport, full_name, timeout_s=timeout_s, new_id=new_id or _random_id)
         spec = StreamSpec(
             name=bucket.stream,
@@ -107,6 +114,11 @@ class Bucket:
     def max_value(self) -> int:
         """The size of the largest value, in bytes."""
         return min(self._transport.max_payload, LARGEST) - HEADER_ROOM
+
+    @property
+    def uplink_hint(self) -> str:
+        """A sentence for errors if the bucket is reached through an uplink, and otherwise an empty string."""
+        return uplink_hint(self._transport)
 
     async def get(self, key: str) -> Entry | None:
         """See `Store.get`."""

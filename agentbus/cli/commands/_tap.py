@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from agentbus._subjects import check_name, check_subject
 from agentbus.errors import DeadlineExceeded
+from agentbus.transports._domains import EXPECTED_STREAM, NO_STREAM
 from agentbus.transports._interface import Headers
 
 from .. import _output as output
@@ -70,6 +71,8 @@ class FrameBacklog:
 
     def put(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         """Receive a message from the transport."""
+        if headers is not None and headers.get(EXPECTED_STREAM) == NO_STREAM:  # a node's probe for a second log
+            return
         if self._queue.full():
             self._queue.get_nowait()
             self.dropped += 1

@@ -11,6 +11,7 @@ from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
 from ...messaging._budget_references import Payment
 from ...messaging._bus import Bus
 from ...messaging._serialization import Cause, sender_of
+from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
@@ -35,7 +36,9 @@ NEVER = 1 << 62
 async def open_bucket(transport: Transport, realm: str) -> Bucket:
     """Open the bucket that stores budgets. Raises `StorageFailed`, also if the broker has no JetStream."""
     try:
-        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S)
+        return await Bucket.open(
+            transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S, site=site_of(transport)
+        )
     except StorageFailed as error:
         raise StorageFailed(f"budgets are kept in the broker's storage, which needs JetStream: {error}") from error
 

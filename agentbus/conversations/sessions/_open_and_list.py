@@ -15,6 +15,7 @@ from ..._subjects import check_text
 from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
 from ...messaging._bus import Bus
+from ...messaging._site_placement import site_of
 from ...runtime._model_and_tool_metrics import metered_turn
 from ...storage import Bucket, Delete
 from ...transports._interface import Transport
@@ -177,7 +178,9 @@ async def _opened(ctx: Context) -> Bucket:
 
 
 async def _bucket(transport: Transport, realm: str) -> Bucket:
-    return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S)
+    return await Bucket.open(
+        transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S, site=site_of(transport)
+    )
 
 
 def check_session(name: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from ...agents._handler_context import Context
-from ...errors import DeadlineExceeded
+from ...errors import DeadlineExceeded, StorageFailed
 from ...storage import Bucket, Entry
 from ...storage.leases import Holder, LeaseConfig, Leases
 from ...storage.leases._holder_liveness import HolderLiveness
@@ -25,6 +25,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
 
     Raises:
         DeadlineExceeded: Another turn still held the lease at the deadline of the request.
+        StorageFailed: The storage did not answer until then.
     """
     me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x}", epoch=ctx.epoch, node=ctx.node)
     left_s = ctx.deadline_s
@@ -34,6 +35,11 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
             await leases.acquire(key, timeout_s=patience_s)
         except DeadlineExceeded:
             holder = leases.lease(key).holder
+            if leases.unavailable and (holder is None or bucket.uplink_hint):
+                raise StorageFailed(
+                    f"session {name!r} of agent {ctx.me!r}: the storage did not answer within {patience_s:.3g} s. "
+                    f"{bucket.uplink_hint or 'Check that most servers are up, or ask with a greater timeout_s'}"
+                ) from None
             raise DeadlineExceeded(
                 f"session {name!r} of agent {ctx.me!r}: another turn had it for {patience_s:.3g} s"
                 f"{f', on node {holder.node!r}' if holder else ''}. Ask again later, or with a greater timeout_s"

@@ -23,7 +23,7 @@ from ..._inspection._queries import CommandConnection
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
-from ...messaging._realm_event_history import HistoryEntry, follow_history, history_spec
+from ...messaging._realm_event_history import HistoryEntry, ensure_history, follow_history, history_spec
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from ...runtime._node_identity_interface import NodeIdentity
@@ -266,7 +266,7 @@ class NetworkFacts:
         try:
             state = await transport.stream_state(spec.name)
         except StorageFailed:
-            await transport.ensure_stream(spec)
+            await ensure_history(transport, self.realm)
             state = await transport.stream_state(spec.name)
         return state.last < seen
 

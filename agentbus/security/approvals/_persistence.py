@@ -17,6 +17,7 @@ from hashlib import sha256
 from ...agents._handler_context import Context
 from ...approvals import Question
 from ...errors import AgentBusError, Conflict, said
+from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...transports._stream_specs import default
 from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
@@ -132,7 +133,12 @@ class ApprovalStore:
         if self._bucket is None:
             ctx = self._ctx
             self._bucket = await Bucket.open(
-                ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S
+                ctx.transport,
+                BUCKET,
+                realm=ctx.realm,
+                max_bytes=BUCKET_BYTES,
+                timeout_s=TIMEOUT_S,
+                site=site_of(ctx.transport),
             )
         return self._bucket
 

@@ -15,6 +15,7 @@ from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
+from ...messaging._site_placement import site_of
 from ...transports._stream_specs import ONE, default
 from .._key_value_bucket import Bucket
 from ._checkpoint_store import Checkpoints
@@ -100,6 +101,7 @@ class CheckpointedAgent(Agent):
             realm=ctx.realm,
             replicas=self.checkpoint_replicas,
             max_bytes=self.checkpoint_bucket_bytes,
+            site=site_of(ctx.transport),
         )
         self.__checkpoints = Checkpoints(
             bucket,

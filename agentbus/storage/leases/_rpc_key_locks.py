@@ -22,6 +22,7 @@ from uuid import UUID
 
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
+from ...messaging._site_placement import hub_of
 from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
 from ._model import Holder, LeaseConfig
@@ -43,6 +44,8 @@ AT_ONCE = 32
 """The number of locks that a node tries for the first time at once. A burst of keys must not delay the renewals."""
 UNAVAILABLE_S = 15.0
 """Seconds after which waiting requests are refused if the bucket does not answer. An election takes up to 10."""
+NO_UPLINK_S = 1.0
+"""The same for a bucket behind an uplink. The error must come before the caller's deadline."""
 RELEASED_S = 2.0
 """Seconds for which the entry of a released lock stays in the bucket."""
 _NO_REVISION = 1 << 62
@@ -81,7 +84,9 @@ class RealmLocks:
         bus = self._bus
         needs = f'agent {self._agent!r} has key_scope="realm", which needs the bucket {BUCKET!r}'
         try:
-            self._bucket = await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES)
+            realm = bus.subjects.realm
+            hub = await hub_of(bus.transport, realm)
+            self._bucket = await Bucket.open(bus.transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=hub)
             with suppress(Conflict):  # a conflict proves the permission, and writes nothing
                 await self._bucket.update(f"{self._agent}.locks.probe", b"", _NO_REVISION)
         except Unauthorized as error:
@@ -109,14 +114,14 @@ class RealmLocks:
         lease = leases.lease(name)
         self._holders.tasks.add(task)
         try:
-            await self._acquire(lease, store, wanted)
+            await self._acquire(leases, lease, store, wanted)
             yield partial(lease.sure_for, MARGIN_S)
             await lease.withdraw()
         finally:
             self._holders.tasks.discard(task)
             await leases.abandon()
 
-    async def _acquire(self, lease: Lease, store: _ExpiringStore, wanted: Callable[[], bool]) -> None:
+    async def _acquire(self, leases: Leases, lease: Lease, store: _ExpiringStore, wanted: Callable[[], bool]) -> None:
         async with self._holders.trying:
             if not wanted():
                 return
@@ -128,7 +133,7 @@ class RealmLocks:
         while wanted() and lease.token is None:
             if self._bus.closed:
                 raise Closed("the node has stopped")
-            store.check()
+            store.check(leases.unavailable)
             pause_s = backoff_s(doublings, FIRST_POLL_S)
             with suppress(DeadlineExceeded):
                 await lease.held(timeout_s=pause_s)
@@ -179,12 +184,15 @@ class _ExpiringStore:
         self.tried = asyncio.Event()
         self._error: AgentBusError | None = None
 
-    def check(self) -> None:
+    def check(self, unavailable: bool) -> None:
         """Raises `StorageFailed` if the lease cannot be acquired because of the bucket."""
         if isinstance(self._error, StorageFull):
             raise self._error
         if self._working_s is None:
             self._working_s = self._time()
+        hint = self._bucket.uplink_hint
+        if hint and unavailable and self._time() - self._working_s > NO_UPLINK_S:
+            raise StorageFailed(f"the bucket {BUCKET!r} with the locks does not answer. {hint}")
         if self._time() - self._working_s > UNAVAILABLE_S:
             cause = f": {self._error}" if self._error else ""
             raise StorageFailed(f"the bucket {BUCKET!r} has not worked for {UNAVAILABLE_S:g} s{cause}")

@@ -106,6 +106,8 @@ class Lease:
                     await self._held.wait()
         except TimeoutError:
             who = f"{self.holder} has it" if self.holder else "no holder was seen"
+            if self._leases.unavailable:
+                who = f"the store does not answer. {self._leases.uplink_hint}".rstrip()
             raise DeadlineExceeded(f"lease {self.key!r}: not acquired within {timeout_s:g} s; {who}") from None
         assert self.token is not None
         return self.token
@@ -213,6 +215,7 @@ class Leases:
     Attributes:
         closed: Whether this object is closed, so that no lease can be acquired.
         full: Whether the store has no room for a lease.
+        unavailable: Whether the store's last operation failed, or its first operation has not ended yet.
     """
 
     def __init__(
@@ -236,6 +239,8 @@ class Leases:
         self._leases: dict[str, Lease] = {}
         self.closed = False
         self.full = False
+        self.unavailable = False
+        self._answered = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -283,6 +288,11 @@ class Leases:
 
     # -- called by a lease -----------------------------------------------------------------------------------------
 
+    @property
+    def uplink_hint(self) -> str:
+        """See `Bucket.uplink_hint`."""
+        return getattr(self._store, "uplink_hint", "")
+
     def spawn(self, lease: Lease) -> asyncio.Task[None]:
         return asyncio.get_running_loop().create_task(lease.drive(), name=f"{self.me}: lease {lease.key}")
 
@@ -296,6 +306,13 @@ class Leases:
 
     async def ask(self, key: str, effect: Effect) -> Event:
         """Run one effect against the store, with the timeout `ask_s`."""
+        self.unavailable = self.unavailable or not self._answered
+        event = await self._try(key, effect)
+        self._answered = True
+        self.unavailable = isinstance(event, Unknown) and not self.full
+        return event
+
+    async def _try(self, key: str, effect: Effect) -> Event:
         try:
             async with asyncio.timeout(self.config.ask_s):
                 answer = await self._ask(key, effect)

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
+from ...messaging._site_placement import site_of
 from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
 from ._journal_writer import TurnJournal, key_of
@@ -40,6 +41,7 @@ class JournalStore:
                     realm=self._bus.subjects.realm,
                     max_bytes=BUCKET_BYTES,
                     timeout_s=TIMEOUT_S,
+                    site=site_of(self._bus.transport),
                 )
             return self._bucket
 
