@@ -135,8 +135,8 @@ learning.privacy.homomorphic: ciphers=_tenseal_encryption coordinator=_aggregati
     messages=_aggregation_round
 learning.privacy.masks: coordinator=_coordinator_side fixed=_messages learner=_learner_side messages
     secret=_secret_sharing
-learning.standby: codec large=_large_weight_store model post=_failover records=_run_store turn=_leader_election
-learning.standby>storage.leases: judging=_holder_liveness
+learning.standby: codec large=_large_weight_store model post=_failover records=_run_store
+learning.standby>storage.leases: judging=_holder_liveness turn=_leader_election
 ledger: answers=_record_queue askers=_record_queue audit=_log_verification codec comparing=_mismatch_diagnosis
     config=_model contents=_log_directory copying=_log_verification disk=_log_directory folder=_async_folder_store
     intake=_record_queue log=_log_writer machine=_witness_machine merkle model notes=_signed_checkpoints
@@ -390,7 +390,6 @@ learning.gossiping._round_loop: Course=RoundLoop Outbox=ShareSender Task=GossipS
 learning.gossiping._topologies: Circle=CirculantGraph Given=ExplicitGraph
 learning.standby._failover: Post=CoordinatorFailover
 learning.standby._large_weight_store: Numbers=LargeWeightStore
-learning.standby._leader_election: Turn=LeaderElection
 learning.standby._run_store: Records=RunStore
 ledger._log_directory: Disk=LogDirectory
 ledger._log_store: Store=LogStore
@@ -500,6 +499,7 @@ sharding._result_log: Link=LiveSegment
 sharding._shard_processor: Holding=ShardProcessor
 sharding._spot_checker: Checks=SpotCheckQueue Inspector=SpotChecker Pending=UnverifiedSegment
 sharding._worker_task_scheduler: Desk=ShardScheduler
+storage.leases._leader_election: Turn=LeaderElection
 storage.leases._holder_liveness: NodeJudge=HolderLiveness
 storage.turns._journal_reader: Followed=FollowedAnswer Parts=JournalReader
 storage.turns._journal_store: Shelf=JournalStore

@@ -12,21 +12,17 @@ from typing import TYPE_CHECKING, Self
 from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
 from ...storage import Bucket
-from ...transports._stream_specs import default
+from ...storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
 from .._weight_serialization import Weights, pack
 from ..privacy._epsilon_accounting import Account, latest
 from ._codec import encode
 from ._large_weight_store import LargeWeightStore
-from ._leader_election import CONFIG, LeaderElection
 from ._model import Record, Relation, Saved, record_of, saved_of
 from ._run_store import RETRY_S, RunStore
 
 if TYPE_CHECKING:
     from ...runtime._node import Node
 
-BUCKET = "checkpoints"
-"""The bucket of saved runs, which every realm has. An agent may write the keys below its own name."""
-BUCKET_BYTES = default(256 << 20)
 HEAD_BYTES = 16 << 10
 """The bytes of a record that are reserved for everything except the arrays."""
 RENEWALS = 3
@@ -40,7 +36,7 @@ _numbers = count(1)
 
 async def open_bucket(node: Node) -> Bucket:
     """Open the bucket that holds the saved runs of a realm."""
-    return await Bucket.open(node.transport, BUCKET, realm=node.subjects.realm, max_bytes=BUCKET_BYTES)
+    return await open_election_bucket(node)
 
 
 class CoordinatorFailover:

@@ -1,4 +1,4 @@
-"""Leader election: wait for the coordinator lease, and watch it for changes."""
+"""Leader election: one process holds a realm-wide lease and works, and the others stand by."""
 
 from __future__ import annotations
 
@@ -8,41 +8,54 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from ...errors import NotConnected, StorageFailed
-from ...storage import Bucket
-from ...storage.leases import Holder, Lease, LeaseConfig, Leases
-from ...storage.leases._codec import decode
-from ...storage.leases._holder_liveness import HolderLiveness
-from ._run_store import RETRY_S
+from ...transports._stream_specs import default
+from .._key_value_bucket import Bucket
+from ._codec import decode
+from ._holder_liveness import HolderLiveness
+from ._model import Holder, LeaseConfig
+from ._service import Lease, Leases
 
 if TYPE_CHECKING:
+    from ...agents._handler_context import Context
     from ...runtime._node import Node
 
+BUCKET = "checkpoints"
+"""The bucket of the leases, which every realm has. An agent may write the keys below its own name."""
+BUCKET_BYTES = default(256 << 20)
+RETRY_S = 0.25
 T = TypeVar("T")
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.5, stale_s=12.0)
 MISSED_POLLS = 3
-"""A coordinator counts as dead after this many polls in a row find no subscriber on its node. A node that has only
+"""A leader counts as dead after this many polls in a row find no subscriber on its node. A node that has only
 lost its connection reconnects sooner."""
 
 
+async def open_election_bucket(node: Node | Context) -> Bucket:
+    """Open the bucket that holds the leases of a realm's leaders."""
+    bus = node._port().bus  # pyright: ignore[reportPrivateUsage]
+    return await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES)
+
+
 class LeaderElection:
-    """Waits for the coordinator lease of a federation, and then holds it until `end`.
+    """Waits for a lease, such as the lease of a federation's coordinator or of a clerk, and holds it until `end`.
 
     Args:
-        node: the coordinator's node.
+        node: the candidate's node, or its context if it is an agent.
         bucket: the bucket that holds the lease.
         key: the key of the lease.
-        me: a name that distinguishes this coordinator from others on its node.
+        me: a name that distinguishes this candidate from others on its node.
 
     Attributes:
-        contested: whether `come` has seen another coordinator renew the lease.
+        contested: whether `come` has seen another candidate renew the lease.
     """
 
-    def __init__(self, node: Node, bucket: Bucket, key: str, me: str) -> None:
+    def __init__(self, node: Node | Context, bucket: Bucket, key: str, me: str) -> None:
         self._bucket = bucket
         self._key = key
         self._held = asyncio.Event()
-        holder = Holder(name=me, epoch=node.epoch, node=node.name)
-        liveness = HolderLiveness(node.port, node.peers, looks=MISSED_POLLS)
+        port = node._port()  # pyright: ignore[reportPrivateUsage]
+        holder = Holder(name=me, epoch=port.bus.epoch, node=port.bus.node)
+        liveness = HolderLiveness(port, node.peers, looks=MISSED_POLLS)
         self._leases = Leases(
             bucket, holder, config=CONFIG, judge=liveness, on_acquired=lambda _key, token: self._acquired(token)
         )
@@ -57,7 +70,7 @@ class LeaderElection:
     async def come(self, look: Callable[[], Awaitable[T | None]]) -> T | None:
         """Wait for the lease and return None, or return the first result of `look` that is not None.
 
-        `look` is called whenever the active coordinator renews or releases the lease.
+        `look` is called whenever the leader renews or releases the lease.
         """
         lease = self._leases.lease(self._key)
         lease.want()
@@ -114,6 +127,10 @@ class LeaderElection:
         await self._held.wait()
         return self.token
 
+    async def lost(self) -> None:
+        """Wait until the lease, which is held, has been lost."""
+        await self._leases.lease(self._key).lost.wait()
+
     async def end(self) -> None:
-        """Release the lease, so that the next coordinator can take over."""
+        """Release the lease, so that the next candidate can take over."""
         await self._leases.close()
