@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ..transports._interface import Transport
 from ._log_directory import TEMPORARY, LogDirectory
-from ._log_store import Batch
+from ._log_store import BESIDE, Batch
 from ._merkle_tiles import MAX_ENTRY, File, place_of
 
 
@@ -63,6 +63,10 @@ class Folder:
         """See `LogStore`. The result includes temporary files that a killed writer has left behind."""
         paths = await asyncio.to_thread(self._disk.paths)
         return [path for path in paths if path.endswith(TEMPORARY) or (place_of(path) and ".p/" in path)]
+
+    async def beside(self, kind: str) -> list[str]:
+        """Return the paths of the files of one kind that are stored beside the log."""
+        return [path for path in await asyncio.to_thread(self._disk.paths) if path.endswith(f".{kind}{BESIDE}")]
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
         """See `Store`."""

@@ -6,12 +6,13 @@ A store holds files by path, and a journal of the records that are not yet in a 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from .._subjects import check_name
 from ..errors import Conflict, LedgerInvalid, NotConnected
-from ..storage import Bucket
+from ..storage import Bucket, Put
 from ..transports._interface import Transport
 from ..transports._stream_specs import ONE, default
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
@@ -24,11 +25,28 @@ CHECKPOINT = "checkpoint"
 """The path of a log's newest checkpoint."""
 WITNESSED = "witnessed"
 """The path of the newest checkpoint with enough cosignatures."""
+ATTACHED = "agentbus.attached"
+"""The subject of a record whose payload is stored in a file beside the log, at `attachment_path`."""
+BESIDE = ".pb"
+"""The ending of files that a log's writer stores beside the log. Their paths have the form ``FOLDER/NAME.KIND.pb``. The
+two dots keep them out of the listings that a bucket makes at each checkpoint."""
+FENCE = "fence"
+"""The key that names the only writer of a `FencedBucket`."""
 
 MAX_BYTES = default(1 << 30)
 """The default size of a log's bucket."""
 _AT_ONCE = 256
 """The number of files in one commit of a bucket."""
+
+
+def attachment_path(digest: bytes) -> str:
+    """Return the path of the attached payload with this SHA-256."""
+    return f"attached/{digest.hex()}.sha256{BESIDE}"
+
+
+def is_beside(path: str) -> bool:
+    """Return whether a path belongs to an attached payload, or to an open proposal of a clerk."""
+    return path.startswith(("attached/", "proposals/")) and path.endswith(BESIDE)
 
 
 class Files(Protocol):
@@ -166,6 +184,10 @@ class InBucket:
         found = await self._bucket.keys(f"{self._under}*.*")  # Only the path of a partial tile contains a dot.
         return [key.removeprefix(self._under) for key in found]
 
+    async def beside(self, kind: str) -> list[str]:
+        """Return the paths of the files of one kind that are stored beside the log."""
+        return [key.removeprefix(self._under) for key in await self._bucket.keys(f"{self._under}*.{kind}{BESIDE}")]
+
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
         """See `LogStore`."""
         room = self._bucket.max_value
@@ -211,3 +233,54 @@ class InBucket:
         for key in await self._bucket.keys(f"{self._under}*"):
             if key.startswith(start) and key < end:
                 await self._bucket.purge(key)
+
+
+class FencedBucket(InBucket):
+    """An `InBucket` for writers that take turns. Opening it makes all further writes of earlier writers fail.
+
+    Creating each record once is not enough here, because a checkpoint removes the journal, and a writer that was paused
+    could then overwrite tiles. Each write is therefore committed together with a compare-and-set of one key.
+
+    Args:
+        store: The bucket's settings.
+        token: The fencing token of the writer's lease.
+    """
+
+    def __init__(self, store: InBucket, token: int) -> None:
+        vars(self).update(vars(store))
+        self._token = str(token).encode()
+        self._revision = 0
+        self._writing = asyncio.Lock()
+
+    async def open(self, transport: Transport, realm: str) -> None:
+        """See `Files`."""
+        await super().open(transport, realm)
+        self._revision = await self._bucket.put(self._under + FENCE, self._token)
+
+    async def write(self, files: Sequence[File]) -> None:
+        """See `Files`. Raises `LedgerInvalid` if another writer has opened the log."""
+        for path, content in files:
+            async with self._writing:
+                while not await self._commit(Put(self._under + path, content)):
+                    fence = await self._bucket.get(self._under + FENCE)
+                    if fence is None or fence.value != self._token:
+                        raise LedgerInvalid("another process has taken over this log")
+                    self._revision = fence.revision  # An earlier write succeeded, but its reply was lost.
+
+    async def _commit(self, change: Put) -> bool:
+        try:
+            self._revision, _ = await self._bucket.commit(
+                [Put(self._under + FENCE, self._token, self._revision), change]
+            )
+        except Conflict:
+            return False
+        return True
+
+    async def _create(self, first: int, entries: list[bytes]) -> None:
+        if entries:
+            await self.write([(f"{JOURNAL}{first:020}", encode_bundle(entries))])
+
+
+def place_in_realm(store: InBucket) -> tuple[str, str]:
+    """Return the name of a store's bucket, and the first token of its keys, which may be empty."""
+    return store._name, store._under.removesuffix(".")  # pyright: ignore[reportPrivateUsage]

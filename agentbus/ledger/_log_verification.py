@@ -11,14 +11,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
 from ..errors import LedgerInvalid
+from ._codec import read_record
 from ._log_directory import LOCK, TEMPORARY, LogDirectory, content_of
 from ._log_reader import ATTEMPTS, Finding, Reader
-from ._log_store import CHECKPOINT, JOURNAL, WITNESSED, Batch, Files
+from ._log_store import ATTACHED, CHECKPOINT, JOURNAL, WITNESSED, Batch, Files, attachment_path, is_beside
 from ._merkle_tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, place_of
 from ._mismatch_diagnosis import TreeComparison
 from ._signed_checkpoints import Checkpoint, open_checkpoint
@@ -238,7 +240,7 @@ class _Audit:
         tile."""
         known = (CHECKPOINT, WITNESSED)
         for path in paths:
-            if path in known or path == LOCK or path.startswith(JOURNAL) or path.endswith(TEMPORARY):
+            if path in known or path == LOCK or is_beside(path) or path.startswith(JOURNAL) or path.endswith(TEMPORARY):
                 continue
             place = place_of(path)
             if place is None:
@@ -314,6 +316,8 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
         if found is None:
             raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
         files.append((place.path, found))
+        if place.level == BUNDLE and ATTACHED.encode() in found:
+            files += await _attachments(store, found)
         if len(files) >= AT_ONCE:
             await asyncio.to_thread(disk.put, files)
             files = []
@@ -324,6 +328,18 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     await asyncio.to_thread(disk.write, [(CHECKPOINT, content)])
     await asyncio.to_thread(disk.close)
     return checkpoint
+
+
+async def _attachments(store: Files, bundle: bytes) -> list[File]:
+    """Read the attached payloads of a bundle's records. Readers of the copy report those that are missing."""
+    files: list[File] = []
+    for entry in decode_bundle(bundle):
+        with suppress(LedgerInvalid):
+            record = read_record(entry)
+            path = attachment_path(record.digest)
+            if record.subject == ATTACHED and (content := await store.read(path)) is not None:
+                files.append((path, content))
+    return files
 
 
 def places(size: int) -> Iterator[TileAddress]:

@@ -239,6 +239,19 @@ class Log:
             self._put = set()  # It is unknown which files reached the disk.
             raise
 
+    # -- reading -------------------------------------------------------------------------------------------------------
+
+    async def sealed_records(self) -> list[bytes]:
+        """Write a checkpoint, and return all records that it covers. Raises `LedgerInvalid` if some are missing."""
+        size = (await self.seal()).checkpoint.size
+        records: list[bytes] = []
+        for first in range(0, size, WIDTH):
+            place = TileAddress(BUNDLE, first // WIDTH, min(WIDTH, size - first))
+            records += decode_bundle(await self._edge_file(place))[: place.width]
+            if len(records) != first + place.width:
+                raise LedgerInvalid(f"record {len(records)} is missing", index=len(records), path=place.path)
+        return records
+
     # -- proofs --------------------------------------------------------------------------------------------------------
 
     async def prove_inclusion(self, index: int, size: int) -> list[bytes]:

@@ -82,7 +82,7 @@ class LedgerConfig:
         whole: For a payload with more bytes than this, only the digest is stored.
         quorum: The number of cosignatures that make a checkpoint witnessed. With 0, all witnesses must cosign.
         cosign_s: Seconds that a witness has to answer.
-        append_s: Seconds that `Ledger.append` waits for its record to be written.
+        append_s: Seconds that `Ledger.append` waits for its record to be written, and `Ledger.cosigned` for the quorum.
         retry_s: Seconds to wait after a failed write.
     """
 

@@ -24,13 +24,14 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
 from ..messaging._serialization import Cause, Frame, full_name
-from ._codec import CosignReply, CosignRequest, HealingAction, from_outcome
-from ._log_store import WITNESSED, LogStore
+from ._codec import HealingAction
+from ._cosignatures import CosignatureCollector
+from ._log_store import LogStore
 from ._log_writer import Log
 from ._model import Kind, LedgerConfig, Record
 from ._record_queue import LONGEST_S, RecordQueue, Taken
 from ._recording_rules import Rules
-from ._signed_checkpoints import Checkpoint, Note, NoteSignature
+from ._signed_checkpoints import Note
 from ._signing_keys import COSIGNATURE, Key, Signer
 from ._witness_machine import Outcome
 
@@ -59,7 +60,6 @@ class Ledger(Agent):
 
     Attributes:
         log: The log itself.
-        witnessed: The newest checkpoint that enough witnesses have cosigned.
         refused: Witnesses that refuse this log, and why.
         broken: The error if another process has taken the log, so that this agent writes no more.
 
@@ -90,11 +90,12 @@ class Ledger(Agent):
             if key.kind != COSIGNATURE:
                 raise ConfigurationError(f"the key of witness {name!r} signs notes: give Key.of(signer, COSIGNATURE)")
         self.log = Log(store, signer)
-        self.witnessed: Note | None = None
-        self.refused: dict[str, Outcome] = {}
+        quorum = self.config.quorum or len(witnesses)
+        self._cosignatures = CosignatureCollector(self.log, store, witnesses, quorum, self.config.cosign_s)
+        self.refused: dict[str, Outcome] = self._cosignatures.refused
         self._store = store
         self._witnesses = dict(witnesses)
-        self._held: dict[str, int] = {}
+        self._ctx: Context | None = None
         self._hear = hear
         self._intake = RecordQueue(rules or Rules(), room=self.config.queue, whole=self.config.whole, clock=clock)
         self._writer: asyncio.Task[None] | None = None
@@ -114,6 +115,15 @@ class Ledger(Agent):
     def _present(self) -> Ledger:
         """The currently hosted instance, which differs from `self` after a restart by supervision."""
         return cast("Ledger", present(self))
+
+    @property
+    def witnessed(self) -> Note | None:
+        """The newest checkpoint that enough witnesses have cosigned."""
+        return self._cosignatures.witnessed
+
+    @witnessed.setter
+    def witnessed(self, note: Note | None) -> None:
+        self._cosignatures.witnessed = note
 
     @property
     def lost(self) -> int:
@@ -169,6 +179,49 @@ class Ledger(Agent):
                 await self._present._intake.idle.wait()
         except TimeoutError:
             raise self._late() from None
+
+    async def cosigned(self, number: int) -> Note:
+        """Makes a checkpoint at once, and returns it as soon as the quorum of witnesses has cosigned it.
+
+        If a witnessed checkpoint already includes the record, that checkpoint is returned.
+
+        Args:
+            number: The number of a record, as `append` has returned it.
+
+        Raises:
+            ConfigurationError: The ledger has no witnesses.
+            LedgerInvalid: The log has no such record, or another process writes this log.
+            DeadlineExceeded: The quorum has not signed within `LedgerConfig.append_s`.
+            StorageFailed: The checkpoint could not be written.
+            Closed: The agent is not running.
+        """
+        ledger = self._present
+        collector = ledger._cosignatures
+        if not ledger._witnesses:
+            raise ConfigurationError("this ledger has no witnesses, so nothing is cosigned. Pass witnesses={...}.")
+        if ledger._ctx is not None and not 0 <= number < ledger.log.size:
+            raise LedgerInvalid(f"the log has no record {number}. Pass a number that append has returned.")
+        try:
+            async with asyncio.timeout(self.config.append_s):
+                while (note := collector.covering(number)) is None:
+                    if ledger.broken or ledger._closing or ledger._ctx is None:
+                        raise ledger.broken or Closed("the ledger is not running. Host it on a node.")
+                    await asyncio.shield(ledger._start_sealing())
+                    await collector.collect(ledger._ctx)
+                    if collector.covering(number) is None:
+                        await asyncio.sleep(self.config.retry_s)
+        except TimeoutError:
+            raise DeadlineExceeded(
+                f"record {number} was not cosigned within {self.config.append_s:g} s. Check these witnesses: "
+                f"{', '.join(collector.missing)}"
+            ) from None
+        return note
+
+    def _start_sealing(self) -> asyncio.Task[Note]:
+        """Write a checkpoint in a task of its own, so that a caller's cancellation cannot interrupt the write."""
+        task = asyncio.create_task(self.log.seal(), name=f"{self._name}: checkpoint")
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        return task
 
     def _late(self) -> DeadlineExceeded:
         why = self._present._trouble or "the log is behind"
@@ -237,8 +290,8 @@ class Ledger(Agent):
             ctx.log.warning("the log's journal ended in an interrupted write", bytes=self._store.torn)
         if self.log.mended:
             ctx.log.warning("the log's tiles were damaged, and were rebuilt from its records")
-        content = await self._store.read(WITNESSED)
-        self.witnessed = None if content is None else Note.parse(content)
+        await self._cosignatures.open()
+        self._ctx = ctx
         if self._hear:
             self._ends = [ctx.hear_decisions(self._intake.take_decision), ctx.hear_sent(self._hear_sent)]
         loop = asyncio.get_running_loop()
@@ -265,9 +318,13 @@ class Ledger(Agent):
         self._intake.shut = self._intake.shut or Closed("the ledger has ended: nothing is logged any more")
         try:
             await self.log.seal()
-            await self._cosign(ctx)
+            if self._cosignatures.covering(self.log.size - 1) is None:
+                await self._cosignatures.close()  # The last round must not wait behind requests that hang.
+            await self._cosignatures.collect(ctx)
         except AgentBusError as error:
             ctx.log.error("no last checkpoint", error=str(error))
+        finally:
+            await self._cosignatures.close(self.config.cosign_s)
         await self._store.close()
 
     def _hear_sent(self, subject: str, frame: Frame) -> None:
@@ -373,60 +430,7 @@ class Ledger(Agent):
         while True:
             await self._sealed.wait()
             self._sealed.clear()
-            try:
-                await self._cosign(ctx)
-            except Exception as error:  # The next checkpoint gets a new attempt.
-                ctx.log.error("a checkpoint was not cosigned", error=repr(error))
-
-    async def _cosign(self, ctx: Context) -> None:
-        note = self.log.note
-        if note is None or not self._witnesses or (self.witnessed is not None and self.witnessed.text == note.text):
-            return
-        answers = await asyncio.gather(*(self._ask(name, note, ctx) for name in self._witnesses))
-        lines = [line for line in answers if line is not None]
-        if len(lines) >= (self.config.quorum or len(self._witnesses)):
-            witnessed = note.plus(lines)
-            await self._store.write([(WITNESSED, bytes(witnessed))])
-            self.witnessed = witnessed
-
-    async def _ask(self, name: str, note: Note, ctx: Context) -> NoteSignature | None:
-        """Request a witness's cosignature. Returns None if the witness refuses or does not answer."""
-        checkpoint = note.checkpoint
-        for _ in range(2):  # The witness may hold a different size than this log remembers.
-            try:
-                reply = await self._offer(name, note, checkpoint, ctx)
-            except AgentBusError as error:
-                ctx.log.warning("a witness has not cosigned", witness=name, error=str(error))
-                return None
-            outcome = from_outcome(reply.outcome)
-            if outcome is Outcome.COSIGNED:
-                return self._cosignature(name, note, reply, ctx)
-            if outcome is not Outcome.OTHER_SIZE or reply.held_size > checkpoint.size:
-                if self.refused.get(name) is not outcome:
-                    ctx.log.error("a witness refuses this log", witness=name, why=outcome.value, held=reply.held_size)
-                self.refused[name] = outcome
-                return None
-            self._held[name] = reply.held_size
-        return None
-
-    async def _offer(self, name: str, note: Note, checkpoint: Checkpoint, ctx: Context) -> CosignReply:
-        old = min(self._held.get(name, 0), checkpoint.size)
-        proof = await self.log.prove_consistency(old, checkpoint.size) if old else []
-        request = CosignRequest(checkpoint=bytes(note), old_size=old, proof=proof)
-        return await ctx.request(request, CosignReply, to=name, timeout_s=self.config.cosign_s)
-
-    def _cosignature(self, name: str, note: Note, reply: CosignReply, ctx: Context) -> NoteSignature | None:
-        try:
-            line = NoteSignature.parse(reply.cosignature)
-            if note.plus([line]).signed_by(self._witnesses[name]):
-                self._held[name] = note.checkpoint.size
-                self.refused.pop(name, None)
-                return line
-        except LedgerInvalid as error:
-            ctx.log.error("a cosignature is invalid", witness=name, error=str(error))
-            return None
-        ctx.log.error("a cosignature was not made with the witness's key", witness=name)
-        return None
+            await self._cosignatures.collect(ctx)
 
 
 def _first(ctx: Context) -> str:

@@ -1,0 +1,161 @@
+"""Collect the cosignatures of a log's witnesses, without waiting for more witnesses than the quorum needs.
+
+A round offers one checkpoint to all witnesses. It ends as soon as the quorum has signed, or all have answered. Slower
+witnesses finish in the background, and their cosignatures are added to the stored note. Each witness gets one request
+at a time, because it would take an overtaken request for a rollback.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from ..agents._handler_context import Context
+from ..errors import AgentBusError, LedgerInvalid
+from ._codec import CosignReply, CosignRequest, from_outcome
+from ._log_store import WITNESSED, Files
+from ._log_writer import Log
+from ._signed_checkpoints import Checkpoint, Note, NoteSignature
+from ._signing_keys import Key
+from ._witness_machine import Outcome
+
+
+@dataclass(slots=True)
+class _CosigningRound:
+    """The answers to one checkpoint so far. A witness that has refused or not answered has None."""
+
+    note: Note
+    answers: dict[str, NoteSignature | None] = field(default_factory=dict[str, NoteSignature | None])
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class CosignatureCollector:
+    """Gets the checkpoints of one log cosigned, and stores the newest checkpoint that has a quorum.
+
+    Args:
+        log: The log.
+        store: The log's store.
+        witnesses: Maps the name of each cosigning agent to its key.
+        quorum: The number of cosignatures that a checkpoint needs.
+        timeout_s: Seconds that a witness has to answer.
+
+    Attributes:
+        witnessed: The newest checkpoint that enough witnesses have cosigned.
+        refused: Witnesses that refuse this log, and why.
+        missing: The witnesses that did not cosign in the last round.
+    """
+
+    def __init__(self, log: Log, store: Files, witnesses: Mapping[str, Key], quorum: int, timeout_s: float) -> None:
+        self.witnessed: Note | None = None
+        self.refused: dict[str, Outcome] = {}
+        self.missing = tuple(witnesses)
+        self._log = log
+        self._store = store
+        self._witnesses = dict(witnesses)
+        self._quorum = quorum
+        self._timeout_s = timeout_s
+        self._held: dict[str, int] = {}
+        self._round: _CosigningRound | None = None
+        self._askers: dict[str, asyncio.Task[None]] = {}
+        self._collecting = asyncio.Lock()
+        self._storing = asyncio.Lock()
+
+    async def open(self) -> None:
+        """Read the newest witnessed checkpoint from the store."""
+        content = await self._store.read(WITNESSED)
+        self.witnessed = None if content is None else Note.parse(content)
+
+    async def close(self, wait_s: float = 0.0) -> None:
+        """Give slow witnesses `wait_s` seconds, and then cancel their requests."""
+        askers = list(self._askers.values())
+        try:
+            if askers and wait_s:
+                await asyncio.wait(askers, timeout=wait_s)
+        finally:
+            for asker in askers:
+                asker.cancel()
+            await asyncio.gather(*askers, return_exceptions=True)
+
+    def covering(self, number: int) -> Note | None:
+        """Return the witnessed checkpoint if it includes this record."""
+        note = self.witnessed
+        return note if note is not None and note.checkpoint.size > number else None
+
+    async def collect(self, ctx: Context) -> None:
+        """Run a round for the log's newest checkpoint, unless that checkpoint is witnessed already."""
+        async with self._collecting:
+            note = self._log.note
+            if note is None or not self._witnesses or (self.witnessed and self.witnessed.text == note.text):
+                return
+            current = self._round = _CosigningRound(note)
+            for name in self._witnesses:
+                if name not in self._askers or self._askers[name].done():
+                    self._askers[name] = asyncio.create_task(self._follow(name, ctx), name=f"{ctx.me}: ask {name}")
+            await current.ended.wait()
+            self.missing = tuple(name for name in self._witnesses if current.answers.get(name) is None)
+
+    async def _follow(self, name: str, ctx: Context) -> None:
+        """Ask one witness until it has answered the newest round."""
+        while (current := self._round) is not None and name not in current.answers:
+            try:
+                current.answers[name] = await self._ask(name, current.note, ctx)
+            except Exception as error:  # The round must end, and the next round makes a new attempt.
+                ctx.log.error("a checkpoint was not cosigned", witness=name, error=repr(error))
+                current.answers[name] = None
+            await self._count(current, ctx)
+
+    async def _count(self, current: _CosigningRound, ctx: Context) -> None:
+        """Store the round's note when it reaches the quorum, and again when all witnesses have answered."""
+        async with self._storing:
+            lines = [line for name in self._witnesses if (line := current.answers.get(name)) is not None]
+            complete, enough = len(current.answers) == len(self._witnesses), len(lines) >= self._quorum
+            note = current.note.plus(lines)
+            overtaken = self.covering(note.checkpoint.size) is not None
+            if enough and (complete or not current.ended.is_set()) and not overtaken and note != self.witnessed:
+                try:
+                    await self._store.write([(WITNESSED, bytes(note))])
+                    self.witnessed = note
+                except Exception as error:  # The next round makes a new attempt.
+                    ctx.log.error("a cosigned checkpoint was not stored", error=str(error))
+            if enough or complete:
+                current.ended.set()
+
+    async def _ask(self, name: str, note: Note, ctx: Context) -> NoteSignature | None:
+        """Request a witness's cosignature. Returns None if the witness refuses or does not answer."""
+        checkpoint = note.checkpoint
+        for _ in range(2):  # The witness may hold a different size than this log remembers.
+            try:
+                reply = await self._offer(name, note, checkpoint, ctx)
+            except AgentBusError as error:
+                ctx.log.warning("a witness has not cosigned", witness=name, error=str(error))
+                return None
+            outcome = from_outcome(reply.outcome)
+            if outcome is Outcome.COSIGNED:
+                return self._cosignature(name, note, reply, ctx)
+            if outcome is not Outcome.OTHER_SIZE or reply.held_size > checkpoint.size:
+                if self.refused.get(name) is not outcome:
+                    ctx.log.error("a witness refuses this log", witness=name, why=outcome.value, held=reply.held_size)
+                self.refused[name] = outcome
+                return None
+            self._held[name] = reply.held_size
+        return None
+
+    async def _offer(self, name: str, note: Note, checkpoint: Checkpoint, ctx: Context) -> CosignReply:
+        old = min(self._held.get(name, 0), checkpoint.size)
+        proof = await self._log.prove_consistency(old, checkpoint.size) if old else []
+        request = CosignRequest(checkpoint=bytes(note), old_size=old, proof=proof)
+        return await ctx.request(request, CosignReply, to=name, timeout_s=self._timeout_s)
+
+    def _cosignature(self, name: str, note: Note, reply: CosignReply, ctx: Context) -> NoteSignature | None:
+        try:
+            line = NoteSignature.parse(reply.cosignature)
+            if note.plus([line]).signed_by(self._witnesses[name]):
+                self._held[name] = note.checkpoint.size
+                self.refused.pop(name, None)
+                return line
+        except LedgerInvalid as error:
+            ctx.log.error("a cosignature is invalid", witness=name, error=str(error))
+            return None
+        ctx.log.error("a cosignature was not made with the witness's key", witness=name)
+        return None
