@@ -1,0 +1,17 @@
+"""Signed votes with one history, for networks that must decide without a central server (extra ``security``).
+
+* A `Charter` names the members, the rule, the log and its witnesses.
+* A `Clerk` collects the votes, and appends accepted proposals to an audit log.
+* `propose` submits a proposal and returns the `Decision`, which `verified_decision` checks offline.
+* A `Voter` votes in methods that are marked with `votes`, and applies decisions in methods marked with `enacts`.
+"""
+
+from __future__ import annotations
+
+from ._charter import Charter
+from ._clerk import Clerk
+from ._client import propose
+from ._decisions import Decision, verified_decision
+from ._voter import Voter, enacts, votes
+
+__all__ = ["Charter", "Clerk", "Decision", "Voter", "enacts", "propose", "verified_decision", "votes"]

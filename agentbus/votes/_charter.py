@@ -1,0 +1,254 @@
+"""The `Charter`, which names the members and the rule, and its forms as a TOML file and as a message."""
+
+from __future__ import annotations
+
+import json
+import os
+import tomllib
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from functools import cached_property
+from hashlib import sha256
+from pathlib import Path
+from types import MappingProxyType
+from typing import Any, cast
+
+from google.protobuf.message import DecodeError
+
+from .._file_operations import replace_file
+from .._subjects import check_name
+from .._validation import count, shown
+from ..errors import ConfigurationError
+from ..ledger import COSIGNATURE, NOTE, Key
+from ..messaging._serialization import full_name
+from ..security._nkeys import KEY_BYTES, key_of, public_nkey
+from ._codec import CHARTER_TYPE, CharterMessage
+
+MAX_MEMBERS = 1000
+MAX_WITNESSES = 60
+"""A signed note has room for 63 signatures."""
+MAX_WEIGHT = (1 << 63) - 1
+_TABLES = ("members", "weights", "needed_for", "witnesses")
+
+
+@dataclass(frozen=True)
+class Charter:
+    """The members of a group, and the rule by which they decide.
+
+    To change a charter, propose a new one, for example ``dataclasses.replace(charter, needed=4)``.
+
+    Args:
+        name: The group's name.
+        members: Maps each member's name to its public key, which is `KeyPair.public`. There may be 1,000 members.
+        needed: The weight of the yes votes that accept a proposal.
+        log: The key of the clerk's log, ``Key.of(log_key)``.
+        witnesses: Maps the name of each `Witness` agent to ``Key.of(signer, COSIGNATURE)``. More than two thirds of the
+            witnesses must cosign a decision.
+        weights: The weights of members whose vote does not count as 1.
+        needed_for: Replaces `needed` for some types of proposals, by full type name. The type of a new charter is
+            ``agentbus.wire.v1.Charter``.
+
+    Raises:
+        ConfigurationError: A key is invalid or used twice, or the members cannot reach a threshold.
+    """
+
+    name: str
+    _: KW_ONLY
+    members: Mapping[str, str]
+    needed: int
+    log: Key
+    witnesses: Mapping[str, Key]
+    weights: Mapping[str, int] = field(default_factory=dict[str, int])
+    needed_for: Mapping[str, int] = field(default_factory=dict[str, int])
+
+    def __post_init__(self) -> None:
+        check_name(self.name, "charter")
+        for table in _TABLES:
+            if not isinstance(getattr(self, table), Mapping):
+                raise ConfigurationError(f"{table}={shown(getattr(self, table))}: use a dictionary")
+        weights = {name: count(f"weights[{name!r}]", weight) for name, weight in self.weights.items()}
+        tables = {
+            "members": {name: _public(name, key) for name, key in self.members.items()},
+            "weights": {name: weight for name, weight in weights.items() if weight != 1},
+            "needed_for": {_type(kind): count("needed_for", needed) for kind, needed in self.needed_for.items()},
+            "witnesses": {check_name(name, "witness"): key for name, key in self.witnesses.items()},
+        }
+        for table, values in tables.items():
+            object.__setattr__(self, table, MappingProxyType(values))
+        object.__setattr__(self, "needed", count("needed", self.needed))
+        self._check_members(weights)
+        self._check_log()
+
+    def _check_members(self, weights: Mapping[str, int]) -> None:
+        if not 1 <= len(self.members) <= MAX_MEMBERS:
+            raise ConfigurationError(f"the charter has {len(self.members)} members. Give 1 to {MAX_MEMBERS}.")
+        if len(set(self.members.values())) < len(self.members):
+            raise ConfigurationError("two members have the same key. Give each member its own key, or use weights=.")
+        for name, weight in weights.items():
+            if name not in self.members:
+                raise ConfigurationError(f"weights names {name!r}, which is not a member. Add it to members.")
+            if weight < 1:
+                raise ConfigurationError(f"the weight of {name!r} is {weight}. Use 1 or more, or remove the member.")
+        if (total := self.total_weight) > MAX_WEIGHT:
+            raise ConfigurationError("the sum of the weights exceeds 63 bits. Use smaller weights.")
+        thresholds = {"needed": self.needed} | {f"needed_for[{kind!r}]": n for kind, n in self.needed_for.items()}
+        for what, needed in thresholds.items():
+            if not 1 <= needed <= total:
+                raise ConfigurationError(
+                    f"{what} is {needed}, but all members together have a weight of {total}. Use 1 to {total}."
+                )
+
+    def _check_log(self) -> None:
+        if not _is_key(self.log, NOTE):
+            raise ConfigurationError("log is not the public key of a log. Pass Key.of(log_key).")
+        if not 1 <= len(self.witnesses) <= MAX_WITNESSES:
+            raise ConfigurationError(
+                f"the charter has {len(self.witnesses)} witnesses. Give 1 to {MAX_WITNESSES}; four tolerate one liar."
+            )
+        for name, key in self.witnesses.items():
+            if not _is_key(key, COSIGNATURE):
+                raise ConfigurationError(f"witness {name!r} has no cosignature key. Pass Key.of(signer, COSIGNATURE).")
+        if len({self.log.public, *(key.public for key in self.witnesses.values())}) <= len(self.witnesses):
+            raise ConfigurationError("the log and its witnesses share a key. Give each of them its own key.")
+
+    def __hash__(self) -> int:
+        return hash(self.hash)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return charter_from, (bytes(self),)
+
+    def __bytes__(self) -> bytes:
+        """Return the charter's canonical encoding."""
+        message = CharterMessage(name=self.name, needed=self.needed, log=str(self.log))
+        for name, public in sorted(self.members.items()):
+            message.members.add(name=name, key=key_of(public), weight=self.weights.get(name, 1))
+        for kind, needed in sorted(self.needed_for.items()):
+            message.needed_for.add(type=kind, needed=needed)
+        for agent in sorted(self.witnesses):
+            message.witnesses.add(agent=agent, key=str(self.witnesses[agent]))
+        return message.SerializeToString(deterministic=True)
+
+    @cached_property
+    def hash(self) -> bytes:
+        """The SHA-256 of the charter, which every proposal and vote signs."""
+        return sha256(bytes(self)).digest()
+
+    @property
+    def total_weight(self) -> int:
+        """The weight of all members together."""
+        return sum(self.weights.get(name, 1) for name in self.members)
+
+    @property
+    def quorum(self) -> int:
+        """The number of witnesses that must cosign a decision, which is more than two thirds."""
+        return 2 * len(self.witnesses) // 3 + 1
+
+    @cached_property
+    def _names(self) -> dict[bytes, str]:
+        return {key_of(public): name for name, public in self.members.items()}
+
+    def member_of(self, key: bytes) -> str | None:
+        """Return the name of the member with this `KeyPair.key`, or None."""
+        return self._names.get(key)
+
+    def threshold(self, type_name: str) -> int:
+        """Return the weight of the yes votes that accept a proposal of this type."""
+        return self.needed_for.get(type_name, self.needed)
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Write the charter to a TOML file, which contains no secrets. Raises `ConfigurationError`."""
+        lines = [f"name = {_toml(self.name)}", f"needed = {self.needed}", f"log = {_toml(self.log)}"]
+        for table in _TABLES:
+            if values := getattr(self, table):
+                lines += ["", f"[{table}]", *(f"{_toml(name)} = {_toml(value)}" for name, value in values.items())]
+        try:
+            replace_file(path, "\n".join([*lines, ""]).encode())
+            os.chmod(path, 0o644)
+        except OSError as error:
+            raise ConfigurationError(f"the charter cannot be written to {path}: {error.strerror}") from None
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str]) -> Charter:
+        """Read a charter from a TOML file. Raises `ConfigurationError`."""
+        try:
+            values = tomllib.loads(Path(path).read_text(encoding="utf-8-sig"))
+            if unknown := values.keys() - {"name", "needed", "log", *_TABLES}:
+                raise ConfigurationError(f"a charter has no setting {min(unknown)!r}. Remove it.")
+            if missing := {"name", "needed", "log", "members", "witnesses"} - values.keys():
+                raise ConfigurationError(f"{min(missing)!r} is missing. Charter.save writes a complete file.")
+            values["log"] = Key.parse(str(values["log"]))
+            if isinstance(values["witnesses"], dict):
+                witnesses = cast("dict[str, object]", values["witnesses"])
+                values["witnesses"] = {name: Key.parse(str(key)) for name, key in witnesses.items()}
+            return cls(**values)
+        except OSError as error:
+            raise ConfigurationError(f"there is no charter in {path}: {error.strerror}") from None
+        except (ValueError, ConfigurationError) as error:
+            raise ConfigurationError(f"{path} is not a valid charter: {error}") from None
+
+
+def charter_from(payload: bytes) -> Charter:
+    """Decode a charter's canonical encoding. Raises `ConfigurationError`."""
+    try:
+        message = CharterMessage.FromString(payload)
+    except DecodeError:
+        raise ConfigurationError("the proposed charter cannot be decoded") from None
+    charter = Charter(
+        message.name,
+        members={member.name: public_nkey(member.key) for member in message.members},
+        needed=message.needed,
+        log=Key.parse(message.log),
+        witnesses={witness.agent: Key.parse(witness.key) for witness in message.witnesses},
+        weights={member.name: member.weight for member in message.members},
+        needed_for={threshold.type: threshold.needed for threshold in message.needed_for},
+    )
+    if bytes(charter) != payload:
+        raise ConfigurationError("the proposed charter has fields that this version does not know. Upgrade agentbus.")
+    return charter
+
+
+def check_successor(old: Charter, new: Charter) -> None:
+    """Raise `ConfigurationError` unless `new` may replace `old`."""
+    if (new.name, new.log, new.witnesses) != (old.name, old.log, old.witnesses):
+        raise ConfigurationError(
+            "a new charter must keep the name, the log and the witnesses. To change those, start a new log."
+        )
+
+
+def check_charter(given: object) -> Charter:
+    """Return the argument if it is a charter. Raises `ConfigurationError`."""
+    if not isinstance(given, Charter):
+        raise ConfigurationError(f"{shown(given)} is not a Charter. Create one, or use Charter.load(path).")
+    return given
+
+
+def type_name_of(kind: Any) -> str:
+    """Return the full type name of a message class or of `Charter`. Raises `DefinitionError`."""
+    return CHARTER_TYPE if kind is Charter else full_name(kind)
+
+
+def _type(kind: object) -> str:
+    return kind if isinstance(kind, str) else type_name_of(kind)
+
+
+def _is_key(key: object, kind: int) -> bool:
+    return isinstance(key, Key) and key.kind == kind
+
+
+def _public(name: object, key: object) -> str:
+    """Return a member's public NKEY. An error never shows the value, which could be a secret key."""
+    if not isinstance(name, str) or not name or not name.isprintable() or len(name) > 100:
+        raise ConfigurationError(f"{shown(name)} is not a member's name. Use 1 to 100 printable characters.")
+    if isinstance(key, bytes) and len(key) == KEY_BYTES:
+        return public_nkey(key)
+    try:
+        return public_nkey(key_of(key if isinstance(key, str) else ""))
+    except ConfigurationError:
+        raise ConfigurationError(
+            f"the key of member {name!r} is not a public key. Pass KeyPair.public, which has 56 letters and starts "
+            "with U."
+        ) from None
+
+
+def _toml(value: object) -> str:
+    return str(value) if isinstance(value, int) else json.dumps(str(value), ensure_ascii=False)

@@ -1,0 +1,156 @@
+"""The `Clerk` agent, which collects votes and logs decisions while it is the active clerk of its log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+from .._backoff import backoff_s
+from .._validation import shown
+from ..agents._agent import Agent
+from ..agents._decorators import lifespan, on_start, on_stop, rpc
+from ..agents._handler_context import Context
+from ..errors import AgentBusError, ConfigurationError, Conflict, LedgerInvalid, Unauthorized
+from ..ledger import Folder, InBucket, Key, Signer
+from ..ledger._log_store import FencedBucket, place_in_realm
+from ..storage.leases._leader_election import LeaderElection, open_election_bucket
+from ._charter import Charter, check_charter
+from ._clerk_term import ClerkTerm
+from ._codec import ClerkReply, ClerkRequest
+
+HOLD_S = 2.0
+"""Seconds after which a clerk replies that it is unavailable. Callers take the first reply, so a clerk that stands by
+must not reply sooner than the active clerk."""
+AT_ONCE = 16_384
+"""The number of requests that may wait at a time. Each proposer and each voter has about one."""
+NEVER = 1 << 62
+"""A revision that no key has."""
+
+
+class Clerk(Agent):
+    """Collects the votes under a charter, and appends accepted proposals to an audit log.
+
+    Members do not have to trust the clerk, because they verify each decision. If the log is in a bucket, further clerks
+    with the same arguments stand by, and one of them takes over when the active clerk dies.
+
+    Args:
+        charter: The log's first charter. The clerk follows the decisions that have replaced it.
+        store: A `Folder` or `InBucket` that nothing else uses. It holds the log, the decisions and the open proposals.
+        signer: The log's key, whose public key is ``charter.log``.
+
+    Raises:
+        ConfigurationError: The signer is not the charter's log key.
+    """
+
+    __agentbus_singleton__ = "a log of decisions has one writer"
+
+    def __init__(self, charter: Charter, store: Folder | InBucket, signer: Signer) -> None:
+        self._charter = check_charter(charter)
+        if not hasattr(store, "beside"):
+            raise ConfigurationError(f"{shown(store)} is not a store. Pass Folder(path) or InBucket(name).")
+        if not hasattr(signer, "name") or Key.of(signer) != charter.log:
+            raise ConfigurationError(f"the signer is not the key of the log {charter.log}. Pass the charter's log key.")
+        self._store = store
+        self._signer = signer
+        self._term: ClerkTerm | None = None
+        self._active = asyncio.Event()
+        self._trouble = "the clerk stands by"
+
+    @on_start
+    async def _begin(self, ctx: Context) -> None:
+        """Fail at the start if the store cannot be used."""
+        if not isinstance(self._store, InBucket):
+            await self._open(self._store, ctx)
+            return
+        await self._store.open(ctx.transport, ctx.realm)
+        try:
+            with suppress(Conflict):
+                await (await open_election_bucket(ctx)).update(_lease_key(self._store), b"", NEVER)
+        except Unauthorized as error:
+            raise Unauthorized(
+                f"this node may not take the clerk's lease. Use InBucket(..., under={ctx.me!r}), and enroll the node "
+                "for an agent of that name."
+            ) from error
+
+    @on_stop
+    async def _end(self, ctx: Context) -> None:
+        await self._close()
+
+    @lifespan
+    async def _work(self, ctx: Context) -> None:
+        """Serve one term after another."""
+        failures = 0
+        while True:
+            started_s = ctx.now()
+            try:
+                if isinstance(self._store, InBucket):
+                    await self._serve_when_elected(self._store, ctx)
+                else:
+                    await self._serve(self._term or await self._open(self._store, ctx))
+            except AgentBusError as error:
+                self._trouble = f"the clerk has failed: {error}"
+                ctx.log.error("the clerk has stopped working, and will open its log again", error=str(error))
+            failures = 0 if ctx.now() - started_s > 60 else failures + 1
+            await asyncio.sleep(backoff_s(failures, 0.25, 4.0))
+
+    async def _serve_when_elected(self, store: InBucket, ctx: Context) -> None:
+        election = LeaderElection(ctx, await open_election_bucket(ctx), _lease_key(store), f"{ctx.node}/{ctx.me}")
+
+        async def watch_lease() -> None:
+            await election.lost()
+            raise LedgerInvalid("another clerk has taken over")
+
+        try:
+            token = await election.held()
+            await self._serve(await self._open(FencedBucket(store, token), ctx), watch_lease)
+        finally:
+            await election.end()
+
+    async def _open(self, store: Folder | InBucket, ctx: Context) -> ClerkTerm:
+        term = ClerkTerm(store, self._signer, self._charter, ctx)
+        await term.open()
+        self._term = term
+        self._active.set()
+        return term
+
+    async def _serve(self, term: ClerkTerm, *others: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run a term's tasks until one of them fails."""
+        jobs = (term.make_changes, term.keep_cosigned, *others)
+        tasks = [asyncio.create_task(job(), name=f"clerk: {job.__name__}") for job in jobs]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._close()
+
+    async def _close(self) -> None:
+        term, self._term = self._term, None
+        self._active.clear()
+        if term is not None:
+            await term.close()
+
+    @rpc(ClerkRequest, ClerkReply, concurrency=AT_ONCE)
+    async def answer(self, request: ClerkRequest, ctx: Context) -> ClerkReply:
+        """Takes proposals and votes, and reports open proposals, outcomes and decisions."""
+        if request.log != self._charter.log.public:
+            await asyncio.sleep(HOLD_S)
+            return ClerkReply(unavailable="the clerk that answered keeps another log")
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HOLD_S):
+                while (term := self._term) is None:
+                    await self._active.wait()
+                try:
+                    return await term.answer(request)
+                except AgentBusError as error:
+                    return ClerkReply(unavailable=f"the clerk cannot read its log: {error}")
+        return ClerkReply(unavailable=self._term.trouble if self._term else self._trouble)
+
+
+def _lease_key(store: InBucket) -> str:
+    """Return the key of the lease, which all clerks of one store share whatever their names are."""
+    bucket, under = place_in_realm(store)
+    return f"{under or 'clerk'}.votes.{bucket}.lease"

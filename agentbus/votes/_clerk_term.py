@@ -1,0 +1,193 @@
+"""One term of a clerk, which lasts from opening the store until a stop, a failed write or the loss of the lease.
+
+One task makes all changes, in the order of their arrival, so that a caller who leaves cannot interrupt a write. Reads
+run beside that task. After a failure, the next term reads everything from the store again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from ..agents._handler_context import Context
+from ..errors import AgentBusError, LedgerInvalid, PayloadTooLarge, Refused, StorageFull, Unauthorized
+from ..ledger import Folder, InBucket, Signer
+from ._ballot_box import BallotBox
+from ._ballots import id_of
+from ._charter import Charter
+from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest
+from ._decision_log import DecisionLog, announce
+
+WAIT_S = 1.0
+"""Seconds for which a request waits for an outcome. The clerk also checks its clock at this interval."""
+PAGE_BYTES = 256 << 10
+"""A reply takes no further record or proposal when it has this size."""
+PAGE_S = 0.5
+"""A reply takes no further record after this many seconds."""
+MISSING_S = 5.0
+"""Seconds between two attempts to read a missing attachment."""
+
+_Change = tuple[Callable[[], Awaitable[None]], asyncio.Future[AgentBusError | None]]
+
+
+class ClerkTerm:
+    """Answers the requests to an active clerk.
+
+    Args:
+        store: The store, which `open` opens and `close` closes.
+        signer: The log's key.
+        charter: The charter that the clerk was started with.
+        ctx: The clerk's context.
+    """
+
+    def __init__(self, store: Folder | InBucket, signer: Signer, charter: Charter, ctx: Context) -> None:
+        self._store = store
+        self._ctx = ctx
+        self._log = DecisionLog(store, signer, charter)
+        self._box = BallotBox(store, self._log, ctx)
+        self._changes: asyncio.Queue[_Change] = asyncio.Queue()
+        self._loaded = asyncio.Event()
+        self._trouble = "the clerk is reading its log"
+
+    async def open(self) -> None:
+        """Open the store and the log. Raises the errors of `DecisionLog.open`."""
+        await self._store.open(self._ctx.transport, self._ctx.realm)
+        try:
+            await self._log.open()
+        except BaseException:
+            await self.close()
+            raise
+
+    async def close(self) -> None:
+        """Close the store."""
+        await self._store.close()
+
+    async def keep_cosigned(self) -> None:
+        """See `DecisionLog.keep_cosigned`."""
+        await self._log.keep_cosigned(self._ctx)
+
+    async def make_changes(self) -> None:
+        """Load the open proposals, and then store proposals and votes. Runs until it is cancelled or a write fails."""
+        await self._verify()
+        await self._box.load()
+        await self._box.settle()
+        self._loaded.set()
+        self._ctx.log.info("the clerk is active", decisions=self._log.sequence.size, open=len(self._box.open))
+        await announce(self._log.sequence.charter, self._ctx)
+        while True:
+            try:
+                async with asyncio.timeout(max(0.001, min(WAIT_S, self._box.next_deadline_s()))):
+                    change, done = await self._changes.get()
+            except TimeoutError:
+                await self._box.forget()
+            else:
+                await self._make(change, done)
+            await self._box.settle()
+
+    async def _verify(self) -> None:
+        """Verify the log. Until a missing attachment is back, the charter in force is unknown."""
+        while True:
+            try:
+                return await self._log.verify()
+            except LedgerInvalid as error:
+                self._trouble = f"the clerk waits at record {self._log.sequence.size}: {error}"
+                self._ctx.log.error("a record cannot be verified", number=self._log.sequence.size, error=str(error))
+                await asyncio.sleep(MISSING_S)
+
+    async def _make(self, change: Callable[[], Awaitable[None]], done: asyncio.Future[AgentBusError | None]) -> None:
+        try:
+            await change()
+        except (Refused, Unauthorized) as error:
+            done.set_result(error)
+        except (StorageFull, PayloadTooLarge) as error:  # Nothing was written.
+            done.set_result(Refused(f"the clerk has no room for this request: {error}"))
+        else:
+            done.set_result(None)
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    async def answer(self, request: ClerkRequest) -> ClerkReply:
+        """Answer a request. The caller must limit the wait, because the term may end meanwhile."""
+        action = request.WhichOneof("action")
+        if action == "read":
+            return await self._read(request.read)
+        await self._loaded.wait()
+        try:
+            match action:
+                case "propose":
+                    await self._change(partial(self._box.submit, request.propose))
+                    return await self._state(id_of(request.propose))
+                case "cast":
+                    await self._change(partial(self._box.cast, request.cast.id, request.cast.vote))
+                    return ClerkReply()
+                case "outcome":
+                    return await self._outcome(request.outcome)
+                case "list_open":
+                    return self._list(set(request.list_open.known))
+                case "show":
+                    return ClerkReply(proposals=[self._box.find(request.show).stored])
+                case _:
+                    raise Refused("the clerk does not know this request. Upgrade the clerk.")
+        except Refused as error:
+            return ClerkReply(refused=True, reason=str(error))
+        except Unauthorized as error:
+            return ClerkReply(unauthorized=True, reason=str(error))
+
+    @property
+    def trouble(self) -> str:
+        """The reason why a request may have had no answer in time."""
+        return "the clerk's store is slow" if self._loaded.is_set() else self._trouble
+
+    async def _change(self, change: Callable[[], Awaitable[None]]) -> None:
+        done: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
+        self._changes.put_nowait((change, done))
+        if (error := await asyncio.shield(done)) is not None:
+            raise error
+
+    async def _state(self, proposal_id: str) -> ClerkReply:
+        if (number := self._log.sequence.numbers.get(proposal_id)) is not None:
+            note = self._log.witnessed
+            if note is None or number >= note.checkpoint.size:
+                return ClerkReply(state=ACCEPTED)
+            return ClerkReply(state=ACCEPTED, records=[await self._log.proof(number, note)])
+        if proposal_id in self._box.ended:
+            return ClerkReply(state=NOT_ACCEPTED, reason=self._box.ended[proposal_id][0])
+        return ClerkReply(state=OPEN if proposal_id in self._box.open else UNKNOWN)
+
+    async def _outcome(self, proposal_id: str) -> ClerkReply:
+        until_s = self._ctx.now() + WAIT_S
+        while True:
+            changed = self._log.changed
+            reply = await self._state(proposal_id)
+            if reply.records or reply.state in (NOT_ACCEPTED, UNKNOWN) or self._ctx.now() >= until_s:
+                return reply
+            try:
+                async with asyncio.timeout_at(until_s):
+                    await changed.wait()
+            except TimeoutError:
+                return await self._state(proposal_id)
+
+    async def _read(self, first: int) -> ClerkReply:
+        reply, note, size = ClerkReply(), self._log.witnessed, 0
+        if note is None:
+            return reply
+        until_s = self._ctx.now() + PAGE_S
+        for number in range(first, note.checkpoint.size):
+            if size >= PAGE_BYTES or (size and self._ctx.now() > until_s):
+                reply.more = True
+                break
+            reply.records.append(await self._log.proof(number, note))
+            size += reply.records[-1].ByteSize()
+        return reply
+
+    def _list(self, known: set[str]) -> ClerkReply:
+        reply, size = ClerkReply(open=list(self._box.open)), 0
+        for proposal_id, each in self._box.open.items():
+            if proposal_id not in known:
+                if size >= PAGE_BYTES:
+                    reply.more = True
+                    break
+                reply.proposals.append(each.stored)
+                size += each.stored.ByteSize()
+        return reply

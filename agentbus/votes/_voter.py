@@ -1,0 +1,290 @@
+"""The `Voter` agent, and the decorators for its opinions and its reactions to decisions.
+
+A voter reads the log and the open proposals whenever the clerk announces a change, and also at a fixed interval. One
+task enacts the verified decisions in order. Each open proposal has a task of its own, so a slow opinion delays nothing
+else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Coroutine
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Any, ClassVar, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from .._backoff import backoff_s
+from .._validation import plain
+from ..agents._agent import Agent
+from ..agents._decorator_validation import check_brackets, check_method
+from ..agents._decorators import lifespan, on
+from ..agents._handler_context import Context
+from ..errors import (
+    AgentBusError,
+    DefinitionError,
+    LedgerInvalid,
+    Refused,
+    SchemaMismatch,
+    Unauthorized,
+)
+from ..security._nkeys import KeyPair
+from ._ballots import Ballot, check_key_pair
+from ._charter import Charter, check_charter, type_name_of
+from ._client import RETRY_S, ClerkClient
+from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
+from ._decisions import AcceptedProposal, Decision, DecisionSequence, successor_in, value_of
+
+A = TypeVar("A")
+T = TypeVar("T", bound=Message | Charter)
+Opinion = Callable[[A, T, Context], Coroutine[Any, Any, bool | None]]
+Enactment = Callable[[A, Decision[T], Context], Coroutine[Any, Any, None]]
+_Handlers = dict[str, tuple[type[Any], str]]
+"""Maps a full type name to its class and to the name of its method."""
+
+POLL_S = 2.0
+"""Seconds between two requests to the clerk if it announces nothing."""
+CATCH_UP_S = 2.0
+"""Seconds for which an opinion waits until earlier decisions have been enacted."""
+REPORT_S = 60.0
+"""Seconds after which a lasting problem is logged again."""
+_MARKS = "__agentbus_votes__"
+
+
+def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
+    """Marks the method of a `Voter` that votes on one type: ``async def name(self, proposal, ctx) -> bool | None``.
+
+    The method returns True for yes, False for no, and None to cast no vote. If it raises an exception, it is called
+    again later. It is cancelled when the proposal ends, and is not called for a proposal with unknown fields.
+
+    Args:
+        kind: A message class, or `Charter` for changes of the charter.
+    """
+    return _marker("votes", kind, "async def name(self, proposal, ctx) -> bool | None")
+
+
+def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
+    """Marks the method of a `Voter` that applies decisions of one type: ``async def name(self, decision, ctx)``.
+
+    The voter's methods get the accepted decisions one at a time, in order, without gaps and at least once. If a method
+    raises an exception, it is called again with the same decision, and later decisions wait.
+
+    Args:
+        kind: A message class, or `Charter` for changes of the charter.
+    """
+    return _marker("enacts", kind, "async def name(self, decision, ctx) -> None")
+
+
+def _marker(word: str, kind: type[Any], write: str) -> Callable[[Any], Any]:
+    check_brackets(kind, word, f"@{word}(MessageType)")
+    type_name_of(kind)
+
+    def mark(function: Any) -> Any:
+        check_method(function, word, 2, write)
+        setattr(function, _MARKS, (*getattr(function, _MARKS, ()), (word, kind)))
+        return function
+
+    return mark
+
+
+def _marked(cls: type, word: str) -> _Handlers:
+    found: _Handlers = {}
+    for name in dir(cls):
+        member = inspect.getattr_static(cls, name, None)
+        for marked, kind in getattr(member, _MARKS, ()) if inspect.isfunction(member) else ():
+            if marked == word and (other := found.setdefault(type_name_of(kind), (kind, name))[1]) != name:
+                raise DefinitionError(
+                    f"{cls.__qualname__}: both {other!r} and {name!r} are @{word} for {type_name_of(kind)}. Keep one."
+                )
+    return found
+
+
+class Voter(Agent):
+    """An agent that votes on proposals with `votes`, and applies decisions with `enacts`.
+
+    The voter verifies the votes, the inclusion proof and the cosignatures of every decision, and skips records that are
+    not valid decisions. While its key is not a member, it only enacts decisions.
+
+    Args:
+        charter: The log's first charter. The voter follows the decisions that replace it. With a later charter, the
+            voter skips the decisions that were made under earlier charters.
+        key: The member's key.
+
+    Attributes:
+        charter: The charter in force, as far as the voter has read the log.
+        key: The member's key.
+        enacted: The number of the last decision that was enacted, or -1. After a start, `enacts` methods get only later
+            decisions. To keep the number, save and restore it in a `CheckpointedAgent`.
+    """
+
+    enacted: int = -1
+    _opinions: ClassVar[_Handlers] = {}
+    _enactments: ClassVar[_Handlers] = {}
+
+    def __init__(self, charter: Charter, key: KeyPair) -> None:
+        self.charter = check_charter(charter)
+        self.key = check_key_pair(key)
+        self.__first = charter
+        self.__changed = asyncio.Event()
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        cls._opinions, cls._enactments = _marked(cls, "votes"), _marked(cls, "enacts")
+
+    @on(ClerkChanged, overflow="drop_oldest")
+    async def _clerk_changed(self, event: ClerkChanged, ctx: Context) -> None:
+        if ctx.topic == self.charter.name:
+            self.__changed.set()
+
+    @lifespan
+    async def _follow_clerk(self, ctx: Context) -> None:
+        self.__changed = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            session = _VoterSession(self, self.__first, self._opinions, self._enactments, tasks, ctx)
+            tasks.create_task(session.enact(), name=f"{ctx.me}: enact")
+            while True:
+                self.__changed.clear()
+                await session.poll()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await self.__changed.wait()
+
+
+class _VoterSession:
+    """The state and the tasks of a voter, from its start until it stops."""
+
+    def __init__(
+        self,
+        voter: Voter,
+        first: Charter,
+        opinions: _Handlers,
+        enactments: _Handlers,
+        tasks: asyncio.TaskGroup,
+        ctx: Context,
+    ) -> None:
+        self._voter = voter
+        self._opinions = opinions
+        self._enactments = enactments
+        self._tasks = tasks
+        self._ctx = ctx
+        self._clerk = ClerkClient(ctx, first)
+        self._sequence = DecisionSequence(first)
+        self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
+        self._considered: dict[str, asyncio.Task[None]] = {}
+        self._reported = ("", 0.0)
+        self._answered_s = ctx.now()
+
+    async def poll(self) -> None:
+        """Read the new decisions and proposals."""
+        try:
+            await self._read_log()
+            if self._opinions:
+                await self._read_proposals()
+            self._answered_s = self._ctx.now()
+        except LedgerInvalid as error:
+            self._report(self._ctx.log.error, "a record cannot be verified, and later decisions wait", error)
+        except AgentBusError as error:
+            if self._ctx.now() - self._answered_s > POLL_S:
+                self._report(self._ctx.log.warning, "the clerk does not answer", error)
+
+    def _report(self, log: Callable[..., object], event: str, error: Exception) -> None:
+        problem, now_s = f"{event} {self._sequence.size}", self._ctx.now()
+        if problem != self._reported[0] or now_s - self._reported[1] >= REPORT_S:
+            self._reported = problem, now_s
+            log(event, number=self._sequence.size, error=str(error))
+
+    async def _read_log(self) -> None:
+        skipped: list[tuple[int, str]] = []
+        try:
+            async with aclosing(self._clerk.records(self._sequence.size)) as records:
+                async for proof in records:
+                    try:
+                        accepted = self._sequence.add_proved(proof)
+                    except Unauthorized as error:
+                        skipped.append((proof.number, str(error)))
+                    else:
+                        self._voter.charter = self._sequence.charter
+                        self._decided.put_nowait((accepted, proof))
+                    await asyncio.sleep(0)  # Verifying a long history must not block the node.
+        finally:
+            if skipped:
+                first, why = skipped[0]
+                self._ctx.log.warning(
+                    "skipped records that are not decisions", count=len(skipped), first=first, why=why
+                )
+
+    async def enact(self) -> None:
+        """Pass the decisions to the voter's methods, in order."""
+        while True:
+            accepted, proof = await self._decided.get()
+            if proof.number > self._voter.enacted:
+                if handler := self._enactments.get(accepted.ballot.proposal.type):
+                    await self._until_done(handler[1], partial(accepted.decision, handler[0], proof))
+                self._voter.enacted = proof.number
+            self._decided.task_done()
+
+    async def _until_done(self, method: str, argument: Callable[[], object]) -> object:
+        """Call one of the voter's methods until it returns, and log each failure."""
+        failures = 0
+        while True:
+            try:
+                return await getattr(self._voter, method)(argument(), self._ctx)
+            except Exception as error:
+                self._ctx.log.error("a method failed, and will be called again", behavior=method, exc_info=error)
+                await asyncio.sleep(backoff_s(failures, 0.5, 30.0))
+                failures += 1
+
+    async def _read_proposals(self) -> None:
+        still_open, new = await self._clerk.open_proposals(self._considered)
+        for proposal_id in [each for each in self._considered if each not in still_open]:
+            self._considered.pop(proposal_id).cancel()
+        for proposal_id, stored in new.items():
+            # A proposal under another charter is read again, because the decision on that charter may be on its way.
+            if proposal_id not in self._considered and stored.proposal.charter_hash == self._sequence.charter.hash:
+                name = f"{self._ctx.me}: vote on {proposal_id}"
+                self._considered[proposal_id] = self._tasks.create_task(self._consider(stored), name=name)
+
+    async def _consider(self, stored: ProposalWithVotes) -> None:
+        """Form an opinion on a proposal, and cast the vote."""
+        ballot, charter, key = Ballot(stored.proposal), self._sequence.charter, self._voter.key
+        handler = self._opinions.get(stored.proposal.type)
+        if handler is None or charter.member_of(key.key) is None or any(v.member == key.key for v in stored.votes):
+            return
+        try:
+            _check_proposal(ballot, charter, handler[0])
+        except (AgentBusError, DecodeError) as error:
+            self._ctx.log.warning("no vote is cast on a proposal", proposal=ballot.id, why=str(error))
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CATCH_UP_S):
+                await self._decided.join()
+        opinion = await self._until_done(handler[1], partial(value_of, handler[0], stored.proposal.payload))
+        opinion = plain(opinion)  # A comparison of numpy numbers does not return a Python bool.
+        if isinstance(opinion, bool):
+            await self._cast(ballot, opinion)
+        elif opinion is not None:
+            self._ctx.log.error("a @votes method must return True, False or None", behavior=handler[1])
+
+    async def _cast(self, ballot: Ballot, yes: bool) -> None:
+        vote = ballot.vote(yes, self._voter.key)
+        while ballot.proposal.charter_hash == self._sequence.charter.hash:
+            if self._ctx.clock() >= ballot.proposal.deadline_us / 1e6:
+                return
+            try:
+                await self._clerk.cast(ballot, vote)
+                return
+            except (Refused, Unauthorized) as error:
+                self._ctx.log.debug("a vote was not counted", proposal=ballot.id, why=str(error))
+                return
+            except AgentBusError:
+                await asyncio.sleep(RETRY_S)
+
+
+def _check_proposal(ballot: Ballot, charter: Charter, kind: type[Any]) -> None:
+    """Raise an error unless a member has made the proposal, and the voter can see all of its content."""
+    ballot.check(charter)
+    if successor_in(ballot, charter) is None and not is_understood(kind, ballot.proposal.payload):
+        raise SchemaMismatch(f"the proposal has fields that this version of {ballot.proposal.type} does not know")
+    value_of(kind, ballot.proposal.payload)
