@@ -91,6 +91,7 @@ nav:
           - guides/approvals.md
           - guides/encryption.md
           - guides/audit-log.md
+          - guides/voting.md
   - Examples:
       - examples/README.md
       - agentbus/demos/selfhealing/README.md

@@ -34,6 +34,7 @@ COMMANDS = {
     "heal": "show the self-healing log, or preview the response to a fault",
     "dead": "list, retry and delete dead letters (durable events that failed)",
     "approve": "list the calls that need human approval, and approve or reject them",
+    "vote": "list open proposals, vote on them, and verify decisions",
     "budget": "show the spending on language models, and release stale reservations",
     "session": "list, show and delete the stored conversations of agents",
     "learning": "list the saved runs of federated learning, or drop a run",

@@ -17,6 +17,7 @@ URL = ("--url", "memory://")
     [
         ("nkeys", ("identity", "new", "me"), "security"),
         ("nkeys", ("approve", "ls", *URL), "security"),
+        ("nkeys", ("vote", "ls", "--charter", "city.toml", *URL), "security"),
         ("nkeys", ("realm", "init", "plant"), "security"),
         ("cryptography", ("realm", "init", "plant"), "security"),
         ("nacl", ("server", "--secure", "--data", "server"), "security"),

@@ -263,6 +263,7 @@ PAGES: Mapping[str, Page] = {
     ),
     "ledger": Page("Audit log", ("agentbus.ledger",)),
     "chain": Page("Smart contracts", ("agentbus.chain",)),
+    "votes": Page("Voting", ("agentbus.votes",)),
     "blackboard": Page("Blackboard", ("agentbus.blackboard",)),
     "charts": Page(
         "Charts",

@@ -1,0 +1,74 @@
+"""List the open proposals under a charter, vote on them, and verify decisions.
+
+ls lists the open proposals, most urgent first. yes and no show a proposal, sign a vote that is valid for exactly this
+proposal, and send the vote to the clerk. A member's first vote counts. These subcommands follow the decisions that have
+replaced the given charter.
+
+verify checks a file with bytes(decision) offline. The exit status is 1 if the decision does not count. Without --log,
+verify cannot know whether the charter had been replaced.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+
+from ..._common_options import Subcommand, add_link, add_subcommands, add_types, seconds
+
+TIMEOUT_S = 3.0
+
+
+def configure(parser: ArgumentParser) -> None:
+    add_subcommands(parser, ACTS)
+
+
+def execute(arguments: Namespace) -> int:
+    from ._subcommands import run  # This module needs an extra.
+
+    run(arguments)
+    return 0
+
+
+def _add_charter(parser: ArgumentParser) -> None:
+    parser.add_argument("--charter", required=True, metavar="FILE", help="the TOML file that Charter.save has written")
+    add_types(parser)
+
+
+def _configure_ls(parser: ArgumentParser) -> None:
+    _add_charter(parser)
+    parser.add_argument(
+        "--timeout",
+        type=seconds,
+        default=TIMEOUT_S,
+        metavar="TIME",
+        help=f"how long to wait for an active clerk (default: {TIMEOUT_S:g} s)",
+    )
+    add_link(parser)
+
+
+def _configure_vote(parser: ArgumentParser) -> None:
+    parser.add_argument("id", metavar="ID", help="the ID of the proposal, as shown by ls")
+    parser.add_argument(
+        "--key",
+        metavar="FILE",
+        help="the file with the member's key; its mode must be 0600 (default: $AGENTBUS_SEED, otherwise the key of the "
+        "identity)",
+    )
+    _configure_ls(parser)
+
+
+def _configure_verify(parser: ArgumentParser) -> None:
+    parser.add_argument("file", metavar="FILE", help="the file that contains bytes(decision)")
+    _add_charter(parser)
+    parser.add_argument(
+        "--log",
+        metavar="DIR",
+        help="the clerk's folder; read all earlier records to find the charter in force, starting from --charter",
+    )
+
+
+ACTS = {
+    "ls": Subcommand("list the open proposals", _configure_ls, execute),
+    "yes": Subcommand("vote for a proposal", _configure_vote, execute),
+    "no": Subcommand("vote against a proposal", _configure_vote, execute),
+    "verify": Subcommand("verify a decision offline", _configure_verify, execute),
+}

@@ -1,0 +1,171 @@
+"""Print proposals and decisions, and cast a person's vote."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from argparse import Namespace
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from agentbus.errors import ConfigurationError, SchemaMismatch, Unauthorized
+from agentbus.ledger._log_directory import content_of
+from agentbus.security import KeyPair
+from agentbus.votes import Charter
+from agentbus.votes._ballots import Ballot, tally
+from agentbus.votes._charter import charter_from
+from agentbus.votes._client import ClerkClient
+from agentbus.votes._codec import CHARTER_TYPE, CharterMessage, ProposalWithVotes, SignedProposal, is_understood
+from agentbus.votes._decisions import DecisionSequence, verified_proof
+from agentbus.votes._log_audit import verified_in_log
+
+from ... import _output as output
+from ..._broker_connection import a_node
+from ..._common_options import tell
+from ..._error_output import UsageError
+from ..._types._message_decoding import DecodedMessage, fields_of
+from ..._types._message_type_registry import KnownTypes, load_types
+
+COLUMNS = ("ID", "TYPE", "PROPOSER", "YES", "NO", "NEEDED", "LEFT", "PROPOSAL")
+NUMBERS = ("YES", "NO", "NEEDED", "LEFT")
+
+
+def run(arguments: Namespace) -> None:
+    """Run the subcommand."""
+    charter = Charter.load(arguments.charter)
+    known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    if arguments.act == "verify":
+        _verify(arguments, charter, known)
+    else:
+        asyncio.run((_list if arguments.act == "ls" else _vote)(arguments, charter, known))
+
+
+async def _in_force(clerk: ClerkClient, charter: Charter) -> Charter:
+    sequence = DecisionSequence(charter)
+    async with aclosing(clerk.records(0)) as records:
+        async for proof in records:
+            with suppress(Unauthorized):
+                sequence.add_proved(proof)
+    return sequence.charter
+
+
+async def _list(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
+    async with a_node(arguments) as node:
+        clerk = ClerkClient(node, charter, arguments.timeout)
+        _, found = await clerk.open_proposals()
+        charter = await _in_force(clerk, charter)
+    rows: list[list[str]] = []
+    for stored in sorted(found.values(), key=lambda each: each.proposal.deadline_us):
+        try:
+            facts = _facts(stored, charter)
+        except Unauthorized as error:
+            output.note(f"A proposal is not shown: {error}")
+            continue
+        value, text = _shown(stored.proposal, known)
+        if arguments.json:
+            output.record({**facts, "value": value})
+        cells = [str(facts[name]) for name in ("id", "type", "proposer", "yes", "no", "needed")]
+        rows.append([*cells, f"{facts['remaining_s']:.0f} s", text])
+    if not arguments.json:
+        output.table(COLUMNS, rows, NUMBERS)
+
+
+def _facts(stored: ProposalWithVotes, charter: Charter) -> dict[str, Any]:
+    ballot = Ballot(stored.proposal)
+    yes, no = tally(charter, stored.votes)
+    return {
+        "id": ballot.id,
+        "type": stored.proposal.type,
+        "proposer": ballot.check(charter),
+        "yes": yes,
+        "no": no,
+        "needed": charter.threshold(stored.proposal.type),
+        "votes": {ballot.check_vote(charter, vote): vote.yes for vote in stored.votes},
+        "remaining_s": max(0.0, round(stored.proposal.deadline_us / 1e6 - time.time(), 3)),
+    }
+
+
+async def _vote(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
+    key = KeyPair.load(arguments.key) if arguments.key else KeyPair.from_environment()
+    if key is None and arguments.identity is not None:
+        key = arguments.identity.credentials.pair
+    if key is None:
+        raise UsageError("no signing key was given. Use --key FILE, or set AGENTBUS_SEED.")
+    async with a_node(arguments) as node:
+        clerk = ClerkClient(node, charter, arguments.timeout)
+        ballot = await clerk.proposal(arguments.id)
+        charter = await _in_force(clerk, charter)
+        ballot.check(charter)
+        if not _is_complete(ballot.proposal, known):
+            raise SchemaMismatch(
+                f"the proposal has fields that the local version of {ballot.proposal.type} does not know, so no vote "
+                "was cast. Load the proposer's version of the type."
+            )
+        vote = ballot.vote(arguments.act == "yes", key)
+        member = ballot.check_vote(charter, vote)
+        await clerk.cast(ballot, vote)
+    _print(arguments, {"id": ballot.id, "vote": arguments.act, "member": member}, ballot.proposal, known)
+
+
+def _verify(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
+    try:
+        content = content_of(Path(arguments.file))
+    except OSError as error:
+        raise ConfigurationError(f"there is no decision in {arguments.file}: {error.strerror}") from None
+    if arguments.log:
+        proof, accepted, skipped = verified_in_log(content, charter, Path(arguments.log))
+        if skipped:
+            output.note(f"{skipped} earlier records were skipped. Check that --charter is the log's first charter.")
+    else:
+        proof, accepted = verified_proof(content, charter)
+        output.note("The decision is valid under this charter. Add --log to check that the charter was in force.")
+    facts = {
+        "accepted": True,
+        "number": proof.number,
+        "id": accepted.ballot.id,
+        "proposer": accepted.proposer,
+        "yes": [name for name, yes in accepted.votes.items() if yes],
+        "no": [name for name, yes in accepted.votes.items() if not yes],
+    }
+    _print(arguments, facts, accepted.ballot.proposal, known)
+
+
+def _print(arguments: Namespace, facts: dict[str, Any], proposal: SignedProposal, known: KnownTypes) -> None:
+    value, text = _shown(proposal, known)
+    if arguments.json:
+        output.record({**facts, "type": proposal.type, "value": value})
+    else:
+        tell(arguments, {**facts, "type": proposal.type})
+        output.line(f"{'value':<15} {text}")
+
+
+def _is_complete(proposal: SignedProposal, known: KnownTypes) -> bool:
+    """Return whether a known type covers all fields. Without a type, all fields are shown by their numbers."""
+    kind = CharterMessage if proposal.type == CHARTER_TYPE else known.get(proposal.type)
+    try:
+        return kind is None or is_understood(kind, proposal.payload)
+    except DecodeError:
+        return False
+
+
+def _shown(proposal: SignedProposal, known: KnownTypes) -> tuple[object, str]:
+    """Return the proposed value for JSON, and as one line of text."""
+    name, payload = proposal.type, proposal.payload
+    if name == CHARTER_TYPE:
+        with suppress(ConfigurationError):
+            charter = charter_from(payload)
+            rule = {table: dict(getattr(charter, table)) for table in ("members", "weights", "needed_for")}
+            value = {"needed": charter.needed, **rule}
+            return value, output.compact(value)
+    if known.get(name) is None:
+        note = f"type {name} is not known here"
+        seen = DecodedMessage(subject="", type=name, note=note, fields=fields_of(payload), body=payload)
+    elif _is_complete(proposal, known):
+        seen = DecodedMessage(subject="", type=name, message=known.read(name, payload), body=payload)
+    else:
+        note = f"it has fields that the local version of {name} lacks"
+        seen = DecodedMessage(subject="", type=name, note=note, fields=fields_of(payload), body=payload)
+    return seen.as_json(), seen.as_text()

@@ -1,0 +1,1 @@
+"""Four districts learn a model together, try it on their own data, and vote on whether to use it."""

@@ -1,0 +1,67 @@
+"""`agentbus vote`, with a clerk on a real broker and in a real folder."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+
+import pytest
+
+from agentbus import Node
+from agentbus.errors import AgentBusError
+from agentbus.ledger import Folder, InBucket, download, verify
+from agentbus.votes import Clerk, propose
+from agentbus.votes._log_audit import verified_in_log
+from tests.cli.commands import agentbus
+from tests.votes.city import CHARTER, KEYS, LOG, NAMES, WITHOUT_WEST, Member, Undo, Use, clerk, only_open, witnesses
+
+
+async def test_a_person_lists_votes_and_verifies(server, realm, tmp_path):
+    CHARTER.save(tmp_path / "city.toml")
+    for name in ("west", "new"):
+        KEYS[name].save(tmp_path / f"{name}.nk")
+    link = ("--url", server.url, "--realm", realm, "--timeout", "60")
+
+    async def vote(*words):
+        return await agentbus("vote", *words, "--charter", "city.toml", cwd=tmp_path)
+
+    agents = {**witnesses(), "clerk": clerk(), **{name: Member(name) for name in NAMES[:3]}}
+    async with Node(server.url, realm=realm, agents=agents) as node:
+        await propose(node, CHARTER, WITHOUT_WEST, key=KEYS["north"])
+        await node.remove("south")
+        waiting = asyncio.create_task(propose(node, WITHOUT_WEST, Use(version=7), key=KEYS["east"]))
+        proposal_id = (await only_open(node)).id
+        listed = json.loads((await vote("ls", "--json", *link)).out)
+        assert (listed["id"], listed["proposer"], listed["needed"]) == (proposal_id, "east", 3)
+        removed = await vote("no", proposal_id, "--key", "west.nk", *link)
+        assert (removed.status, "not a member" in removed.err) == (1, True)
+        assert (await vote("yes", proposal_id, "--key", "new.nk", *link)).status == 0
+        (tmp_path / "decision").write_bytes(bytes(await waiting))
+        store = InBucket("decisions")
+        await store.open(node.transport, realm)
+        await download(store, tmp_path / "log")
+    assert (await vote("verify", "decision")).status == 1
+    checked = json.loads((await vote("verify", "decision", "--log", "log", "--json")).out)
+    assert (checked["number"], sorted(checked["yes"])) == (1, ["east", "new", "north"])
+
+
+async def test_a_clerk_in_a_folder_keeps_an_auditable_log(tmp_path):
+    def city(charter):
+        agents = {**witnesses(lambda name: Folder(tmp_path / name, sync=False)), "north": Member("north")}
+        keeper = Clerk(charter, Folder(tmp_path / "log", sync=False), LOG)
+        return Node(f"memory://{tmp_path.name}", agents={**agents, "clerk": keeper})
+
+    for number in range(2):
+        async with city(CHARTER) as node:
+            decision = await propose(node, CHARTER, Undo(), key=KEYS["north"])
+            assert decision.number == number
+    report = verify(tmp_path / "log", [CHARTER.log, *CHARTER.witnesses.values()], quorum=3)
+    assert (report.findings, report.witnessed) == ((), 2)
+    assert verified_in_log(bytes(decision), CHARTER, tmp_path / "log")[0].number == 1
+    with pytest.raises(AgentBusError, match="never in force"):
+        await city(replace(CHARTER, needed=1)).start()
+    for path in (tmp_path / "log" / "attached").iterdir():
+        path.unlink()
+    with pytest.raises(AgentBusError, match="missing"):
+        verified_in_log(bytes(decision), CHARTER, tmp_path / "log")
