@@ -150,7 +150,10 @@ class Chain:
 
     async def _now(self) -> float:
         """Return the earliest time of the next block. The latest block of an idle chain may be old."""
-        return max(time.time(), (await self._rpc.ask(self._eth.get_block("latest")))["timestamp"])
+        return max(time.time(), await self._block_time())
+
+    async def _block_time(self) -> int:
+        return (await self._rpc.ask(self._eth.get_block("latest")))["timestamp"]
 
     async def _check_coins(self, needed: int) -> None:
         if (balance := await self.balance()) < needed:
@@ -196,7 +199,7 @@ class Chain:
             tip = max(0, await ask(eth.gas_price) - base)
             fees = {"maxFeePerGas": (price := 2 * base + tip), "maxPriorityFeePerGas": tip}
         try:
-            gas = await ask(eth.estimate_gas({**call, "from": self.address})) * 5 // 4
+            gas = call.get("gas") or await ask(eth.estimate_gas({**call, "from": self.address})) * 5 // 4
         except ChainUnavailable:
             raise
         except ChainFailed:  # Some endpoints refuse an estimate if the account cannot pay the fee.
@@ -287,10 +290,12 @@ class DeployedContract:
         block = await self.chain._confirmed_block() if confirmed else "latest"
         return await self.chain._rpc.ask(self._contract.functions[function](*arguments).call(block_identifier=block))
 
-    async def send(self, function: str, *arguments: object, value: int = 0) -> Any:
-        """Run a function in a transaction, and return the receipt."""
+    async def send(self, function: str, *arguments: object, value: int = 0, gas: int = 0) -> Any:
+        """Run a function in a transaction, and return the receipt. Without `gas`, the endpoint tries the call first."""
         data = self._contract.encode_abi(function, arguments)
-        return await self.chain._send({"to": self.address, "data": data, "value": value})
+        return await self.chain._send(
+            {"to": self.address, "data": data, "value": value, **({"gas": gas} if gas else {})}
+        )
 
     async def events(self, topics: list[bytes], first: int) -> list[bytes]:
         """Return the data of all matching events from block `first` on."""

@@ -10,6 +10,8 @@ from ._client import Chain, DeployedContract
 
 # pyright: reportPrivateUsage=false
 
+RELEASE_GAS = 100_000
+
 
 @dataclass(frozen=True, slots=True)
 class ChannelState:
@@ -95,13 +97,15 @@ async def reclaim(chain: Chain, address: str) -> list[Reclaimed]:
 async def _release(contract: TabsContract, name: bytes, state: ChannelState) -> bool:
     """Return False if the tab has expired by this machine's clock, but not yet by the chain's clock."""
     chain = contract.chain
-    await chain._check_coins(1)
+    # An endpoint estimates gas at the time of the latest block, which on an idle chain may be before the expiry.
+    early = await chain._block_time() < state.expiry
+    before = await chain.balance()
     try:
-        await contract.send("release", name)
+        await contract.send("release", name, gas=RELEASE_GAS if early else 0)
     except ChainUnavailable:
         raise
     except ChainFailed:
-        if (await chain._rpc.ask(chain._eth.get_block("latest")))["timestamp"] >= state.expiry:
+        if await chain.balance() == before or await chain._block_time() >= state.expiry:  # It did not run too early.
             raise
         return False
     return True

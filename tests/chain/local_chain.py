@@ -12,6 +12,8 @@ from agentbus import Node
 from agentbus.chain import Chain
 from agentbus.ledger import Folder, Kind, Ledger, Record
 
+GAS = 600_000
+
 
 class LocalChain:
     """Attributes:
@@ -55,11 +57,22 @@ class LocalChain:
                 self.tester.time_travel(self.web3.eth.get_block("pending")["timestamp"] + later_s)
             self.tester.mine_blocks(1)
 
+    def next_block_in(self, later_s):
+        """Let time pass without a block."""
+        with self._lock:
+            chain = self.tester.backend.chain
+            chain.header = chain.header.copy(timestamp=chain.header.timestamp + later_s)
+
     def gas(self):
         """Return the gas of each transaction in `sent`."""
         with self._lock:
             hashes = dict.fromkeys(self.web3.keccak(hexstr=raw) for raw in self.sent)
             return [self.web3.eth.get_transaction_receipt(each)["gasUsed"] for each in hashes]
+
+    def _estimate(self, call):
+        if "to" in call:
+            self._request("eth_call", [{**call, "gas": hex(GAS)}, "latest"])
+        return {"result": GAS}
 
     def answer(self, method, params):
         fault = self.faults[method].pop(0) if self.faults.get(method) else None
@@ -73,7 +86,10 @@ class LocalChain:
             return {"error": {"code": -32602, "message": "the range is too large"}}
         try:
             with self._lock:
-                response = self._request(method, params)
+                if method == "eth_estimateGas":  # eth-tester would run the call a dozen times.
+                    response = self._estimate(params[0])
+                else:
+                    response = self._request(method, params)
         except Exception as error:
             reverted = type(error).__name__ == "TransactionFailed"
             response = {"error": {"code": 3 if reverted else -32000, "message": str(error)}}

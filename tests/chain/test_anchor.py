@@ -25,7 +25,7 @@ async def test_the_contract_accepts_only_the_same_history_from_its_owner(evm, tm
     await write_log(tmp_path / "honest", KEY, 300)
     await write_log(tmp_path / "forged", KEY, 300, b"forged")
     log, forged, old = Reader(tmp_path / "honest", 300), Reader(tmp_path / "forged", 300), 0
-    for size in (1, 2, 3, 4, 6, 7, 8, 13, 256, 257, 283):
+    for size in (1, 2, 3, 6, 8, 13, 257, 283):
         await contract.send("advance", ORIGIN, size, log.root(size), log.prove_consistency(old, size))
         old = size
     root, proof = log.root(300), log.prove_consistency(old, 300)

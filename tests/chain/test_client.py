@@ -10,8 +10,9 @@ import pytest
 
 from agentbus.chain import Chain, _client
 from agentbus.chain._client import DeployedContract
+from agentbus.cli import main
 from agentbus.errors import ChainFailed, ChainUnavailable, ConfigurationError
-from tests.cli.commands import ROOT, agentbus, finish, start
+from tests.cli.commands import ROOT, finish, start
 from tests.waiting import until
 
 from .compile import CONTRACTS
@@ -108,4 +109,4 @@ async def test_the_command_deploys_and_keeps_the_recursion_limit(evm, tmp_path):
     assert limit == "1000"
     ended = await finish(await start("-c", f"import sys; sys.modules['coincurve'] = None; {script}", *words))
     assert "pip install 'agentbus-network[chain]'" in ended.err
-    assert (await agentbus("chain", "deploy", "bank", *words[3:])).status == 2
+    assert main(["chain", "deploy", "bank", *words[3:]]) == 2

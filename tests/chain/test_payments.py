@@ -5,11 +5,12 @@ import shutil
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from agentbus import Agent, Message, Node, Refused, rpc
-from agentbus.chain import Chain, ChainPayments, _payments, reclaim
+from agentbus.chain import Chain, ChainPayments, _client, _payments, reclaim
 from agentbus.chain._payment_channels import TabsContract
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, ChainFailed, ConfigurationError
@@ -211,3 +212,12 @@ async def test_reclaim_takes_back_only_expired_tabs(evm, market, tmp_path, capsy
     first, second = capsys.readouterr().out.splitlines()
     assert (first.startswith("took back 100 wei"), "locked until" in second) == (True, True)
     assert await market.buyer.balance(market.address) == 7
+
+
+async def test_reclaim_does_not_depend_on_the_latest_block_of_an_idle_chain(evm, market, monkeypatch):
+    await TabsContract(market.buyer, market.address).open("tab", market.seller.address, 100, 3600)
+    later = SimpleNamespace(time=lambda: 2**40)
+    monkeypatch.setattr(_client, "time", later)
+    assert [tab.returned for tab in await reclaim(market.buyer, market.address)] == [False]  # The clock is wrong.
+    evm.next_block_in(3600)
+    assert [tab.returned for tab in await reclaim(market.buyer, market.address)] == [True]
