@@ -84,7 +84,9 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
                 unknown[name] += cell is None and bool(texts[place])
             if terms.approvers:
                 writer.writerow([cleaned(texts[place]) for place in header])
-    warnings = [f"{count} cells of {name!r} have unknown categories" for name, count in unknown.items() if count]
+    warnings = [
+        f"column {name!r} has unknown categories in {count} of its cells" for name, count in unknown.items() if count
+    ]
     warnings += [f"column {name!r} has no values" for name in columns if cells[name].count(None) == len(people)]
     return PrivateTable(len(people), cells, clean.getvalue().encode() if terms.approvers else b"", warnings)
 

@@ -58,8 +58,9 @@ def _check_options(arguments: Namespace, kind: str, *, required: Sequence[str], 
 def _execute(arguments: Namespace) -> int:
     if not arguments.name and arguments.identity is None:
         raise UsageError("askers need a name for this owner. Give --name or --identity")
+    owner = _owner(arguments)
     configure_logs("info", json=True if arguments.json else None)
-    on_best_loop(_host(arguments, _owner(arguments)))
+    on_best_loop(_host(arguments, owner))
     return 0
 
 

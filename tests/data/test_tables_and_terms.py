@@ -1,0 +1,100 @@
+"""An owner's table and terms are read as people save them, or refused with the cause."""
+
+import pytest
+
+from agentbus.data import Terms
+from agentbus.data._private_table import read_entries, read_table
+from agentbus.errors import ConfigurationError
+from agentbus.tables import BadInput
+
+from .owners import terms
+
+COLUMNS = {"pay": {"from": -(10**7), "to": 10**7, "step": 0.5}, "town": ["Köln", "None"]}
+CLEAN = "id,pay,town\n1,1200.5,Köln\n2,-3,None\n3,,\n"
+TOML = 'person = "id"\nepsilon = 2.0\n[columns]\nage = { from = 0, to = 100 }\n'
+
+
+def read(tmp_path, content, **changes):
+    (tmp_path / "t.csv").write_bytes(content.encode() if isinstance(content, str) else content)
+    return read_table(tmp_path / "t.csv", terms(**{"columns": COLUMNS, "approvers": ["key"], **changes}))
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        CLEAN,
+        CLEAN.replace("\n", "\r\n").encode("utf-16"),
+        CLEAN.replace(",", "\t").encode("cp1252"),
+        "\ufeffStaff, 2024\n\nID;PAY;Town;\n1;1.200,50; KÖLN ;\n;;;\n2;\u22123,0;none;\n3;n/a;N/A;\n",
+        'id,pay,town\n1,"1,200.5",Ko\u0308ln\n2,-3e0,None\n3,-,\n',
+    ],
+)
+def test_a_saved_table_equals_the_clean_table(tmp_path, content):
+    table = read(tmp_path, content)
+    assert table.cells == {"pay": [2401, -6, None], "town": [0, 1, None]}
+    assert (table.rows, table.clean.decode(), table.warnings) == (3, CLEAN, [])
+
+
+@pytest.mark.parametrize(
+    ("cell", "mark", "steps"),
+    [("1.500", ".", 3), ("1.500", ",", 3000), ("1,500", ".", 3000), ("0,500", "", 1), ("1.000.000", "", 2 * 10**6)],
+)
+def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
+    assert read(tmp_path, f"id;pay;town\n1;{cell};\n", decimal=mark).cells["pay"] == [steps]
+
+
+@pytest.mark.parametrize(
+    ("content", "changes", "cause"),
+    [
+        ("id;pay;town\n1;2,5;\n2;1,200;\n", {}, "line 3.*may be 1.200 or 1200. Add decimal"),
+        ("id;pay;town\n1;2.5;\n2;1.200;\n", {}, "line 3.*Add decimal"),
+        ("id;pay;town\n1;2.5;\n", {"decimal": ","}, "not a number with the decimal mark ','"),
+        ("id,pay,town\n1,inf,\n", {}, "pay is 'inf', which is not a number"),
+        ("id,pay,town\na1,1,\nA 1,2,\n", {}, "line 3: id 'A 1' is also in line 2"),
+        ("id,pay,town\n,1,\n", {}, "id is empty"),
+        ("id,pay,town\n1,1,\nTotal,1,\n", {}, "summary"),
+        ("id,pay,town\n1,1,\nid,pay,town\n", {}, "header is repeated"),
+        ("id,town\n1,Köln\n", {}, "no column 'pay'"),
+        ("id,pay\n1,2.5\n", {"columns": {"pay": {"from": 0, "to": 9}}}, "Name the column's step"),
+        (b"PK\x03\x04\x00xl/", {}, "Excel workbook"),
+    ],
+)
+def test_a_bad_table_is_refused_with_its_cause(tmp_path, content, changes, cause):
+    with pytest.raises(BadInput, match=cause):
+        read(tmp_path, content, **changes)
+
+
+def test_the_owner_is_warned_of_cells_that_are_left_out(tmp_path):
+    assert read(tmp_path, "id,pay,town\n1,,Bonn\n2,,Köln\n").warnings == [
+        "column 'town' has unknown categories in 1 of its cells",
+        "column 'pay' has no values",
+    ]
+
+
+def test_a_list_that_a_spreadsheet_has_rounded_is_refused(tmp_path):
+    (tmp_path / "t.csv").write_text("account\n1.23457E+15\n")
+    with pytest.raises(BadInput, match=r"line 2.*rounded"):
+        read_entries(tmp_path / "t.csv", "account")
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        (TOML.replace("2.0", "nan"), "epsilon=nan"),
+        (TOML.replace("epsilon = 2.0", ""), "'epsilon' is missing"),
+        ('asker = ["a"]\n' + TOML, "did you mean 'askers'"),
+        ("askers = []\n" + TOML, "one or more"),
+        (TOML + 'askers = ["a"]', r"above the line \[columns\]"),
+        (TOML + "edition = 2", r"above the line \[columns\]"),
+        ('approvers = ["KEY"]\n' + TOML, "only askers"),
+        (TOML.replace("100", "0"), "must be below"),
+        (TOML.replace("100", "0.5"), "not multiples of 1"),
+        (TOML.replace("100", "1e15"), "larger `step`"),
+        (TOML + 'sex = ["f", "F"]', "repeated"),
+        ("person =", "not valid TOML"),
+    ],
+)
+def test_invalid_terms_are_refused_with_their_cause(tmp_path, text, cause):
+    (tmp_path / "terms.toml").write_text(text, encoding="utf-8-sig")
+    with pytest.raises(ConfigurationError, match=cause):
+        Terms.load(tmp_path / "terms.toml")
