@@ -35,7 +35,7 @@ def folded(name: str) -> str:
 
 def millionths(epsilon: object) -> int:
     """Convert an epsilon to whole millionths, rounding down. Raises `ConfigurationError`."""
-    value = real(epsilon)
+    value = None if isinstance(epsilon, bool) else real(epsilon)
     if value is None or not 1 / MILLION <= value <= MILLION:
         raise ConfigurationError(
             f"epsilon={shown(epsilon)} is invalid. Use a number from 0.000001 to 1000000, such as 0.1"
@@ -55,7 +55,7 @@ def epsilon_text(amount: int) -> str:
 
 def exact(name: str, given: object) -> Decimal:
     """Convert a number to the decimal that its author wrote. Raises `ConfigurationError`."""
-    value = real(given)
+    value = None if isinstance(given, bool) else real(given)
     if value is None or not (value == 0 or 1e-15 <= abs(value) <= 1e18):
         raise ConfigurationError(f"{name}={shown(given)} is invalid. Use a number such as 10 or 0.5")
     return Decimal(str(value))
