@@ -13,12 +13,14 @@ from .._subjects import check_topic
 from ..errors import (
     StorageFailed,
 )
-from ..transports._interface import BatchingTransport, StoreBatcher, Stored, UnsequencedMessage
+from ..transports._interface import TOGETHER_S, BatchingTransport, Headers, StoreBatcher, Stored, UnsequencedMessage
+from ._batch_signing import BatchSigner
 from ._batching import MessageBatch
 from ._frame_sender import FrameSender
 from ._frames import SingleFrames
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
 from ._serialization import (
+    PLAIN,
     Cause,
     full_name,
     serialize,
@@ -58,7 +60,8 @@ class DurableEventPort(PortBase):
         if self.bus.guard is None and isinstance(transport, BatchingTransport):
             together = transport.together(lane.subject)
         self.writers = with_room(self.writers)
-        self.writers[type(message), topic or ""] = DurableEventWriter(self.bus, lane, type(message), together)
+        writer = DurableEventWriter(self.bus, lane, type(message), together, self.bus.shared(BatchSigner))
+        self.writers[type(message), topic or ""] = writer
 
     async def store(self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float) -> Stored:
         """Publish a durable event to a subject; see `store_in`."""
@@ -79,15 +82,12 @@ class DurableEventPort(PortBase):
             timeout_s = await self._make_streams(subject, timeout_s)
         bus.release_events()
         number = bus.take_numbers(1)
+        if bus.guard is not None and (signer := bus.shared(BatchSigner)).enabled:
+            frame = bus.encode_event(lane, payload, cause, number)
+            known = await signer.add(frame, subject, self.source, number, hurried=timeout_s <= TOGETHER_S)
+            return known if isinstance(known, Stored) else await _store_again(bus, known, timeout_s)
         body = bus.seal_event(lane, payload, cause, number)
-        identity = f"{self.source}:{bus.epoch}:{number}"  # its `MessageId`
-        # Headers force a separate acknowledgement. Only that shows whether another message has a signed event's id.
-        stored = await bus.transport.store(
-            subject, body, message_id=identity, headers=None if bus.guard is None else {}, timeout_s=timeout_s
-        )
-        if stored.duplicate and bus.guard is not None:
-            await self._check_stored(subject, body, stored)
-        return stored
+        return await _store(bus, subject, body, f"{self.source}:{bus.epoch}:{number}", timeout_s)  # its `MessageId`
 
     async def _make_streams(self, subject: str, timeout_s: float) -> float:
         """Create the realm's streams if they do not exist. Return the seconds that remain of `timeout_s`."""
@@ -117,15 +117,29 @@ class DurableEventPort(PortBase):
         large = await self.bus.departures.keep(full_name(message), serialize(message), timeout_s)
         return await self.store(subject, large, hops, cause, timeout_s)
 
-    async def _check_stored(self, subject: str, body: bytes, stored: Stored) -> None:
-        """Raise `StorageFailed` if the stream holds a different message under this event's id."""
-        kept = await self.bus.transport.after(stored.stream, subject, stored.sequence - 1)
+
+async def _store(sender: FrameSender, subject: str, body: bytes, message_id: str, timeout_s: float) -> Stored:
+    """Store one event. Raises `StorageFailed` if it is signed, and the stream holds another message under its id."""
+    transport, signed = sender.transport, sender.guard is not None
+    # Headers force a separate acknowledgement. Only that shows whether another message has a signed event's id.
+    headers: Headers | None = {} if signed else None
+    stored = await transport.store(subject, body, message_id=message_id, headers=headers, timeout_s=timeout_s)
+    if stored.duplicate and signed:
+        kept = await transport.after(stored.stream, subject, stored.sequence - 1)
         if kept is None or (kept.sequence, kept.body) != (stored.sequence, body):
             raise StorageFailed(f"{subject}: another message is stored under this event's id. Publish it again.")
+    return stored
+
+
+async def _store_again(sender: FrameSender, event: UnsequencedMessage, timeout_s: float) -> Stored:
+    """Store an event of a batch on its own, under the same id. `timeout_s` counts from the first attempt."""
+    left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
+    stored = await _store(sender, event.subject, event.body, event.message_id, left_s)
+    return replace(stored, duplicate=False) if event.stored else stored
 
 
 class DurableEventWriter:
-    """Stores bursts of unsigned durable events that share a type, a topic and a sender, and have no cause.
+    """Stores bursts of durable events that share a type, a topic and a sender, and have no cause.
 
     `store_in` spends more than half of its time on work that is the same for all such events. A writer does that work
     once.
@@ -134,18 +148,25 @@ class DurableEventWriter:
         sender: The node's frame sender.
         lane: Provides the subject, the type name and the sender.
         kind: The events' class.
-        together: Stores the events in batches; None if each must be stored separately.
+        together: Stores unsigned events in batches; None if each must be stored separately.
+        signer: Stores signed events in batches, while it is enabled.
     """
 
-    __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_together")
+    __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_signer", "_together")
 
     def __init__(
-        self, sender: FrameSender, lane: MessageBatch, kind: type[Message], together: StoreBatcher | None
+        self,
+        sender: FrameSender,
+        lane: MessageBatch,
+        kind: type[Message],
+        together: StoreBatcher | None,
+        signer: BatchSigner,
     ) -> None:
         self._sender = sender
         self._lane = lane
         self._encode = kind.SerializeToString
         self._together = together
+        self._signer = signer
         self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
@@ -153,23 +174,25 @@ class DurableEventWriter:
     def add(self, message: Message) -> asyncio.Future[Stored | UnsequencedMessage] | None:
         """Store an event with the others of this loop iteration. Return None if it must be stored separately."""
         sender, together, lane = self._sender, self._together, self._lane
-        if together is None or not together.crowded or sender.observed:
+        if not (self._signer.enabled if together is None else together.crowded) or sender.observed:
             return None
         if get_ident() != sender.thread or not sender.loop.is_running():
             return None
         payload = self._encode(message)
         if len(payload) > lane.limit:
             return None
+        if sender.gathering:
+            sender.release_events()
         number, now_us = sender.take_numbers(1), sender.clock_us()
         sender.causes.sent_event(lane.subject, (*self._head, number, now_us))
-        return together.add(lane.subject, self._frames.encode(payload, number, now_us), f"{self._identity}{number}")
+        body = self._frames.encode(payload, number, now_us)
+        if together is None:
+            return self._signer.add(body.removeprefix(PLAIN), lane.subject, lane.source, number)
+        return together.add(lane.subject, body, f"{self._identity}{number}")
 
     async def again(self, event: UnsequencedMessage, timeout_s: float) -> Stored:
         """Store an event again under the same id, because its position in the stream is unknown.
 
         `timeout_s` counts from the first attempt. Raises the same errors as `store_in`.
         """
-        sender = self._sender
-        left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
-        stored = await sender.transport.store(event.subject, event.body, message_id=event.message_id, timeout_s=left_s)
-        return replace(stored, duplicate=False) if event.stored else stored
+        return await _store_again(self._sender, event, timeout_s)

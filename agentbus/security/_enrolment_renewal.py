@@ -40,7 +40,7 @@ from .enroller._codec import (
 from .enroller._enrolment_decisions import TOKEN
 from .enroller._model import NEWCOMER, NONCE_BYTES, RENEWAL, Proofs, Wish
 from .realm._identity_issuer import Wanted
-from .realm._jwt import decode, former_issuers, signing_keys
+from .realm._jwt import BATCH_SIGNATURES, decode, former_issuers, signing_keys
 
 MAX_BITS = 24
 """The hardest proof of work that a newcomer solves. It takes about 20 s."""
@@ -250,7 +250,7 @@ def _granted(
         realm,
         issued_s=account["iat"],
         former=former_issuers(account),
-        batch_signatures=account.get("agentbus_batch_signatures") is True,
+        batch_signatures=account.get(BATCH_SIGNATURES) is True,
     )
     return Credentials(
         pair=pair,

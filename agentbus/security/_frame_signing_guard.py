@@ -1,7 +1,7 @@
 """Sign a node's outgoing frames, and reject incoming frames that are forged, expired or replayed.
 
 A frame costs one signature and one verification, however many messages it holds. An enrolment is verified once, and
-then cached by its bytes.
+then cached by its bytes. Durable frames hold one event each, so they may share a signature (see `_shared_signatures`).
 
 Design decisions:
 
@@ -20,24 +20,24 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from hashlib import sha256
 
 from .._subjects import check_name
-from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFailed, SubjectError, Unauthorized
+from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, SubjectError, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
-from ..transports._interface import Job, Opened, Repeated, Transport
+from ..transports._interface import Job, Opened, Transport
+from ._claimed_job import ClaimedJob
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
 from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, NodeAttester, verified_enrolment
 from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
-from ._replay_claim_store import ClaimedJob, ClaimStore, PendingDelivery, page_of
-from ._replay_claims import ClaimVerdict
+from ._replay_claim_store import ClaimStore
 from ._replay_protection import CAPACITY, ReplayDetector
-from ._signed_frame_format import OVERHEAD, Header, packed, parsed, signable
+from ._shared_signatures import MAX_LEAVES, ROOT_DOMAIN, RootVerifier, merkle_tree
+from ._signed_frame_format import DOMAIN, OVERHEAD, Header, frame_hash, packed, packed_proof, parsed, signable
 
 KNOWN = 4096
 """The number of verified enrolments in the cache."""
@@ -137,8 +137,11 @@ class Guard:
         capacity: The number of live streams that replay protection remembers.
         replicas: The number of replicas, in a cluster, of the claims on durable events.
         clock: Returns seconds since 1970. The default is the node's clock.
+        batch_signatures: Whether durable events that are published together share a signature. Nodes before version
+            0.2.0 cannot read such events. A guard accepts them regardless of this setting.
 
     Attributes:
+        batch_signatures: The current value of that setting.
         counters: Counts of signed, accepted and refused frames.
         watcher: The agent that watches senders. See `FrameGuard`.
 
@@ -161,10 +164,12 @@ class Guard:
         capacity: int = CAPACITY,
         replicas: int = 1,
         clock: Callable[[], float] | None = None,
+        batch_signatures: bool = False,
     ) -> None:
         for name, seconds in (("window_s", window_s), ("skew_s", skew_s), ("durable_s", durable_s)):
             if not 0 < seconds < 1e9:
                 raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
+        self.batch_signatures = batch_signatures
         self.counters = GuardCounters()
         self.watcher: Watcher | None = None
         self._issuers = dict(issuers)
@@ -180,6 +185,7 @@ class Guard:
         self._pair, self._enrolment, self._own = self._believed(pair, enrolment, self._issuers)
         self._known: OrderedDict[bytes, _VerifiedEnrolment] = OrderedDict()
         self._isolated = GraylistSampler()
+        self._roots = RootVerifier()
         self._begun = 0
         self._restart(0)
 
@@ -293,6 +299,33 @@ class Guard:
         self.counters.sealed += 1
         return b"".join((self._pair.sign(signable(subject, reply, head, body)), head, body))
 
+    def seal_all(self, frames: Sequence[tuple[bytes, str, str]], *, epoch: int) -> list[bytes]:
+        """See `SignatureSharing.seal_all`."""
+        if len(frames) > MAX_LEAVES:
+            parts = (frames[start : start + MAX_LEAVES] for start in range(0, len(frames), MAX_LEAVES))
+            return [sealed for part in parts for sealed in self.seal_all(part, epoch=epoch)]
+        if len(frames) == 1:
+            body, subject, source = frames[0]
+            return [self.seal(body, subject=subject, reply="", source=source, epoch=epoch, durable=True)]
+        for source in {source for _, _, source in frames}:
+            self.vouch(source)
+        issued_us, enrolment = self._now_us(), self._enrolment
+        expires_us = issued_us + self._durable_us
+        heads: list[bytes] = []
+        leaves: list[bytes] = []
+        for body, subject, source in frames:
+            number, begins = self._next(source, epoch, subject)
+            head = packed(Header(source, epoch, number, issued_us, expires_us, True, begins, enrolment), shared=True)
+            heads.append(head)
+            leaves.append(frame_hash(subject, "", head, body))
+        root, proofs = merkle_tree(leaves)
+        signature = self._pair.sign(ROOT_DOMAIN + root)
+        self.counters.sealed += len(frames)
+        return [
+            b"".join((signature, head, packed_proof(proof), frame[0]))
+            for head, proof, frame in zip(heads, proofs, frames, strict=True)
+        ]
+
     def _next(self, source: str, epoch: int, subject: str) -> tuple[int, bool]:
         """Return the next frame number of a stream, and whether the stream had been evicted."""
         numbers, stream = self._numbers, (source, epoch, subject)
@@ -337,12 +370,7 @@ class Guard:
                 raise NotYetTrusted(f"a frame in the name of {header.source!r}: its key is graylisted")
 
         # Step 4: verify the signature.
-        try:
-            signed = signable(subject, reply, sealed[SIGNATURE_BYTES:start], memoryview(sealed)[start:])
-        except Unauthorized:
-            counters.forged += 1
-            raise
-        if not verified(enrolment.key, signed, sealed[:SIGNATURE_BYTES]):
+        if not self._genuine(sealed, start, header.proof, enrolment.key, subject, reply):
             raise self._forged(enrolment.key, subject, header.source, ignored=ignored)
 
         # Step 5: the reply must go to the signer's own inbox. From here on, every fault counts against the signer.
@@ -375,6 +403,18 @@ class Guard:
             )
         counters.opened += 1
         return sealed[start:], Opened(*who, skipped, late, *signer)
+
+    def _genuine(self, sealed: bytes, start: int, proof: bytes, key: bytes, subject: str, reply: str) -> bool:
+        """Return whether `key` has signed a frame whose body begins at `start`, alone or together with others."""
+        signature, head = sealed[:SIGNATURE_BYTES], sealed[SIGNATURE_BYTES : start - 1 - len(proof) if proof else start]
+        try:
+            hashed = frame_hash(subject, reply, head, memoryview(sealed)[start:])
+        except Unauthorized:
+            self.counters.forged += 1
+            raise
+        if proof:
+            return self._roots.verified(key, signature, hashed, proof)
+        return verified(key, DOMAIN + hashed, signature)
 
     def _forged(self, key: bytes, subject: str, source: str, *, ignored: bool) -> Unauthorized:
         """Count a frame whose signature does not match the key that it names, and return the error."""
@@ -445,38 +485,8 @@ class Guard:
 
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
         """See `FrameGuard.claim`."""
-        positions, number = self._positions, opened.number
-        assert positions is not None
-        page, stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
-        # Use partials, because closures would create more objects for the garbage collector to scan.
-        done = partial(positions.complete, consumer, page, stream, number, job.sequence)
-        judged = partial(self._judged, consumer, opened.source, job, done, then)
-        positions.judge(consumer, PendingDelivery(page, stream, number, job, opened.issued_us, judged))
-
-    def _judged(
-        self,
-        consumer: str,
-        source: str,
-        job: Job,
-        done: Callable[[], None],
-        then: Callable[[Job, AgentBusError | None], None],
-        verdict: ClaimVerdict | AgentBusError,
-    ) -> None:
-        """Pass the verdict on a delivery to `then`. Calling `done` completes the delivery's claim."""
-        if verdict is ClaimVerdict.FIRST or verdict is ClaimVerdict.AGAIN:
-            self.counters.again += verdict is ClaimVerdict.AGAIN
-            then(ClaimedJob(job, done), None)
-        elif isinstance(verdict, AgentBusError):
-            then(job, verdict)
-        elif verdict is ClaimVerdict.FULL:
-            then(job, StorageFailed(f"{consumer}: {verdict.value}"))
-        else:
-            if verdict is ClaimVerdict.FORGOTTEN:
-                self.counters.forgotten += 1
-            else:
-                self.counters.copies += 1
-            refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
-            then(job, refusal(f"a durable frame of {source!r} on {job.subject!r}: {verdict.value}"))
+        assert self._positions is not None
+        ClaimedJob(self._positions, self.counters, consumer, opened, job, then).claim(opened.issued_us)
 
 
 def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:

@@ -3,7 +3,8 @@
 ::
 
     signature  64   Ed25519, over DOMAIN and the SHA-256 described below
-    flags       1   1: durable; 2: the sender had forgotten this stream and restarts its count; no others
+    flags       1   1: durable; 2: the sender had forgotten this stream and restarts its count;
+                    4: the signature is shared, which only a durable frame may set; no others
     issued      8   microseconds since 1970, by the sender's clock; integers are big-endian
     expires     8   in the same unit
     epoch       8   the epoch of the sender's node
@@ -12,11 +13,13 @@
     enrolment   2   the length of the enrolment
     source          the sender's name
     enrolment       the names that the key may use, signed by an enroller
+    proof           only if the signature is shared: the number of hashes (1 byte, at most 6), and the hashes
     body            the frame
 
 The hash covers the subject and the reply subject, each after its length (2 bytes), and then every byte after the
 signature. Changing the subject or the reply subject therefore invalidates the signature. A receiver verifies the bytes
-as they arrived, and never serializes them again.
+as they arrived, and never serializes them again. The hash leaves out the proof, which leads from this hash to the
+signed root of a tree (see `_shared_signatures`).
 
 The header is not protobuf, because a parser that skips unknown fields must not run before verification, and because
 fixed offsets allow only one interpretation.
@@ -39,13 +42,17 @@ MAX_SOURCE = 255
 _NUMBERS = Struct(">BQQQQBH")
 _LENGTH = Struct(">H")
 _START = SIGNATURE + _NUMBERS.size
-_DURABLE, _BEGINS = 1, 2
-OVERHEAD = _START + MAX_SOURCE + MAX_ENROLMENT
+_DURABLE, _BEGINS, _SHARED = 1, 2, 4
+_VALID_FLAGS = (0, _DURABLE, _BEGINS, _DURABLE | _BEGINS, _DURABLE | _SHARED, _DURABLE | _BEGINS | _SHARED)
+HASH_BYTES = 32
+MAX_PROOF = 6
+"""The maximum number of hashes in a proof."""
+OVERHEAD = _START + MAX_SOURCE + MAX_ENROLMENT + 1 + MAX_PROOF * HASH_BYTES
 """The maximum number of bytes that signing adds to a frame."""
 
 
 class Header(NamedTuple):
-    """The header of a signed frame."""
+    """The header of a signed frame. `proof` is empty unless the frame shares its signature."""
 
     source: str
     epoch: int
@@ -55,15 +62,16 @@ class Header(NamedTuple):
     durable: bool
     begins: bool
     enrolment: bytes
+    proof: bytes = b""
 
 
-def packed(header: Header) -> bytes:
-    """Return the bytes between signature and body. Raises `Unauthorized` if the name or the enrolment is too long."""
+def packed(header: Header, *, shared: bool = False) -> bytes:
+    """Return the bytes from the flags to the enrolment. Raises `Unauthorized` if the name or enrolment is too long."""
     source = header.source.encode()
     if len(source) > MAX_SOURCE or len(header.enrolment) > MAX_ENROLMENT:
         raise Unauthorized(f"the name {header.source[:40]!r}..., or its enrolment, is too long for a frame header")
     numbers = _NUMBERS.pack(
-        _DURABLE * header.durable | _BEGINS * header.begins,
+        _DURABLE * header.durable | _BEGINS * header.begins | _SHARED * shared,
         header.issued_us,
         header.expires_us,
         header.epoch,
@@ -74,6 +82,11 @@ def packed(header: Header) -> bytes:
     return b"".join((numbers, source, header.enrolment))
 
 
+def packed_proof(proof: bytes) -> bytes:
+    """Return the bytes between the enrolment and the body of a frame with a shared signature."""
+    return b"%c%b" % (len(proof) // HASH_BYTES, proof)
+
+
 def parsed(sealed: bytes) -> tuple[Header, int]:
     """Return the unverified header and the offset of the body. Raises `Unauthorized`."""
     if len(sealed) < _START:
@@ -81,11 +94,18 @@ def parsed(sealed: bytes) -> tuple[Header, int]:
     flags, issued_us, expires_us, epoch, number, names, enrolled = _NUMBERS.unpack_from(sealed, SIGNATURE)
     middle = _START + names
     end = middle + enrolled
-    if flags > (_DURABLE | _BEGINS) or number == 0 or len(sealed) < end or enrolled > MAX_ENROLMENT:
+    if flags not in _VALID_FLAGS or number == 0 or len(sealed) < end or enrolled > MAX_ENROLMENT:
         raise Unauthorized("not a signed frame: its header is not valid")
     source = _name(sealed[_START:middle])
     durable, begins = flags & _DURABLE != 0, flags & _BEGINS != 0
-    return Header(source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end]), end
+    proof, start = b"", end
+    if flags & _SHARED:
+        hashes = sealed[end] if len(sealed) > end else 0
+        start = end + 1 + hashes * HASH_BYTES
+        if not 0 < hashes <= MAX_PROOF or len(sealed) < start:
+            raise Unauthorized("not a signed frame: the proof of its shared signature is not valid")
+        proof = sealed[end + 1 : start]
+    return Header(source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end], proof), start
 
 
 @lru_cache(maxsize=1024)  # Every frame of a sender repeats its name.
@@ -97,9 +117,14 @@ def _name(octets: bytes) -> str:
 
 
 def signable(subject: str, reply: str, head: bytes, body: bytes | memoryview = b"") -> bytes:
-    """Return the bytes to sign for a frame. Raises `Unauthorized` for a subject that cannot be signed.
+    """Return the bytes to sign for a frame that has its own signature. See `frame_hash`."""
+    return DOMAIN + frame_hash(subject, reply, head, body)
 
-    `head` and `body` are the signed frame without its signature. They are hashed separately, to avoid copying the body.
+
+def frame_hash(subject: str, reply: str, head: bytes, body: bytes | memoryview) -> bytes:
+    """Return the hash of a frame. Raises `Unauthorized` for a subject that cannot be signed.
+
+    `head` is the result of `packed`. It is hashed separately from `body`, to avoid copying the body.
     """
     try:
         to, back = subject.encode(), reply.encode()
@@ -108,4 +133,4 @@ def signable(subject: str, reply: str, head: bytes, body: bytes | memoryview = b
         raise Unauthorized(f"a subject that can't be signed: {subject[:40]!r}..., {reply[:40]!r}...") from None
     hashed = sha256(address + head)
     hashed.update(body)
-    return DOMAIN + hashed.digest()
+    return hashed.digest()

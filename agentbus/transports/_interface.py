@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 from ..errors import AgentBusError, Unauthorized
 from ..limits import Watcher
@@ -507,6 +507,21 @@ class FrameGuard(Protocol):
 
 
 @runtime_checkable
+class SignatureSharing(Protocol):
+    """An optional interface of guards that can cover several durable frames with one signature.
+
+    Attributes:
+        batch_signatures: Whether `seal_all` may be used, because all nodes of the realm can read its frames.
+    """
+
+    batch_signatures: bool
+
+    def seal_all(self, frames: Sequence[tuple[bytes, str, str]], *, epoch: int) -> list[bytes]:
+        """Like `FrameGuard.seal`, for durable frames, each given as its body, subject and sender."""
+        ...
+
+
+@runtime_checkable
 class RestrictedTransport(Protocol):
     """A transport that may lack the permission to create, change and purge streams. Other transports always have it."""
 
@@ -573,6 +588,10 @@ class UnsequencedMessage(NamedTuple):
     sent_s: float
 
 
+BatchedWrite: TypeAlias = "tuple[str, bytes, str, Future[Stored | UnsequencedMessage]]"
+"""The subject, body and id of a message, and the future for its result."""
+
+
 class StoreBatcher(Protocol):
     """Batches the messages that are published to one stream in one loop iteration.
 
@@ -587,6 +606,10 @@ class StoreBatcher(Protocol):
 
         Returns None if the caller must store the message individually.
         """
+        ...
+
+    def add_all(self, writes: list[BatchedWrite]) -> bool:
+        """Store messages now. Returns False if the caller must store them individually."""
         ...
 
 

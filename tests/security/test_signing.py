@@ -24,6 +24,7 @@ HEADERS = st.builds(
     durable=st.booleans(),
     begins=st.booleans(),
     enrolment=st.binary(max_size=MAX_ENROLMENT),
+    proof=st.just(b""),
 )
 SUBJECTS = st.text("abc.->é", max_size=30)
 HEADER = Header("hall", 7, 1, 1_000_000, 31_000_000, False, False, b"enrolled")

@@ -1,7 +1,8 @@
 """Check a realm after an upgrade, and show how to fix each problem. The command changes nothing.
 
 It checks the settings of the streams and the versions of the nodes. If you give the folder of a realm with identities,
-it also checks the servers' permissions, exports and configuration. The exit status is 1 if a problem is found.
+it also checks the servers' permissions, exports and configuration, and it suggests shared signatures once no older node
+runs. The exit status is 1 if a problem is found. A suggestion is not a problem.
 """
 
 from __future__ import annotations
@@ -122,8 +123,15 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnos
             link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
         ):
             yield finding
+        upgraded = True
         async for finding in _check_nodes(link, name, timeout_s):
+            upgraded = False
             yield finding
+    if upgraded and not realm.public.batch_signatures:
+        note(
+            "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
+            f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
+        )
 
 
 async def _check_streams(

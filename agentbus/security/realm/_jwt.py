@@ -29,6 +29,8 @@ _LONGEST = 1 << 20
 
 FORMER = "agentbus_former"
 """A custom claim of accounts, which lists replaced signing keys."""
+BATCH_SIGNATURES = "agentbus_batch_signatures"
+"""A custom claim of accounts, which is true if durable events may share signatures."""
 
 
 def encode(claims: Mapping[str, Any], issuer: KeyPair, now_s: int) -> str:

@@ -169,10 +169,17 @@ class RealmFolder:
             revoked = {**self.state.revoked, **dict.fromkeys((user, *others), FOR_EVER_S)}
             return self.write(replace(self.state, revoked=revoked), now_s)
 
-    def change(self, layout: Layout, now_s: int) -> str:
-        """Replaces the realm's buckets, jobs and ledgers; returns the account's new JWT."""
+    def change(self, layout: Layout, now_s: int, *, batch_signatures: bool | None = None) -> str:
+        """Replaces the realm's buckets, jobs and ledgers; returns the account's new JWT.
+
+        Args:
+            batch_signatures: Whether durable events may share signatures. With None, the setting stays as it is.
+        """
         with self.exclusive():
-            return self.write(replace(self.state, layout=layout), now_s)
+            public = self.public
+            if batch_signatures is not None:
+                public = replace(public, batch_signatures=batch_signatures)
+            return self.write(replace(self.state, layout=layout, public=public), now_s)
 
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
         """Adopt the revocations in the servers' account claims, which may come from another copy of this folder.

@@ -22,7 +22,7 @@ import secrets
 
 from ..._backoff import backoff_s
 from ...errors import AgentBusError
-from .._interface import TOGETHER_S, Headers, Stored, UnsequencedMessage
+from .._interface import TOGETHER_S, BatchedWrite, Headers, Stored, UnsequencedMessage
 from .._stream_specs import MESSAGE_ID
 from ._jetstream_api_requests import JetStreamTransport, Question
 
@@ -44,9 +44,6 @@ _BEGIN, _GO_ON, _COMMIT = range(3)
 _ENDS = tuple(f".{number}.{_BEGIN if number == 1 else _GO_ON}.$FI" for number in range(MOST))
 """The reply subject suffix for each message of a burst, except for the last message."""
 
-_Write = tuple[str, bytes, str, asyncio.Future[Stored | UnsequencedMessage]]
-"""The subject, body and id of a message, and the future for its result."""
-
 
 _SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (
     vars(Stored)[name].__set__ for name in ("stream", "sequence", "duplicate")
@@ -67,7 +64,7 @@ class _Burst:
 
     __slots__ = ("first", "timer", "writes")
 
-    def __init__(self, writes: list[_Write], timer: asyncio.TimerHandle) -> None:
+    def __init__(self, writes: list[BatchedWrite], timer: asyncio.TimerHandle) -> None:
         self.writes = writes
         self.timer = timer
         self.first = 0
@@ -97,7 +94,7 @@ class BatchPublisher:
         self.loop = asyncio.get_running_loop()  # looking it up costs a system call
         self._wire = wire
         self._prefix = f"{wire.inbox}.b{secrets.token_hex(6)}"
-        self._gathered: list[_Write] = []
+        self._gathered: list[BatchedWrite] = []
         self._under_way: dict[str, _Burst] = {}
         self._next = self._count = 0
         self.crowded = False
@@ -115,6 +112,13 @@ class BatchPublisher:
         self._gathered.append((subject, body, message_id, place))
         return place
 
+    def add_all(self, writes: list[BatchedWrite]) -> bool:
+        """Send messages as bursts now, or return False if the caller must send them individually."""
+        if len(writes) < FEWEST or self.loop.time() < self._resume_s:
+            return False
+        self._send_bursts(writes)
+        return True
+
     def lose(self) -> None:
         """End all bursts in flight, because the connection was lost."""
         for name in list(self._under_way):
@@ -123,10 +127,13 @@ class BatchPublisher:
     def _end_turn(self) -> None:
         self.crowded, self._count = self._count >= FEWEST and self.loop.time() >= self._resume_s, 0
         gathered, self._gathered = self._gathered, []
-        for start in range(0, len(gathered), MOST):
-            self._send(gathered[start : start + MOST])
+        self._send_bursts(gathered)
 
-    def _send(self, writes: list[_Write]) -> None:
+    def _send_bursts(self, writes: list[BatchedWrite]) -> None:
+        for start in range(0, len(writes), MOST):
+            self._send(writes[start : start + MOST])
+
+    def _send(self, writes: list[BatchedWrite]) -> None:
         self._next += 1
         name, last = str(self._next), len(writes) - 1
         self._under_way[name] = _Burst(writes, self.loop.call_later(TOGETHER_S, self._fail, name))

@@ -1,9 +1,11 @@
-"""``agentbus realm change``: add or remove buckets, jobs and ledgers, set their sizes, or add servers."""
+"""``agentbus realm change``: add or remove buckets, jobs and ledgers, set their sizes, add servers, or share
+signatures.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser, BooleanOptionalAction, Namespace
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
@@ -44,6 +46,12 @@ def configure(parser: ArgumentParser) -> None:
         help="set the maximum size of a bucket or an escrow ledger, for example bank=2GiB; repeatable",
     )
     parser.add_argument(
+        "--batch-signatures",
+        action=BooleanOptionalAction,
+        help="let durable events that are published together share a signature, which is faster; nodes before version "
+        "0.2.0 cannot read such events",
+    )
+    parser.add_argument(
         "--cluster",
         type=count,
         metavar="N",
@@ -71,12 +79,16 @@ def execute(arguments: Namespace) -> int:
 
     contents = ("bucket", "job", "escrow", "remove_bucket", "remove_job", "remove_escrow", "room")
     given = [name for name in contents if getattr(arguments, name)]
+    if arguments.batch_signatures is not None:
+        given.append("batch_signatures")
     if arguments.cluster is not None and given:
         raise UsageError(f"--cluster stands alone. Change --{given[0].replace('_', '-')} in a separate command")
     if (arguments.host or arguments.listen) and arguments.cluster is None:
         raise UsageError("--host goes with --cluster. To move a server, use agentbus realm renew --host")
     if arguments.cluster is None and not given:
-        raise UsageError("nothing to change. Give --bucket, --job, --escrow, --remove-..., --room or --cluster")
+        raise UsageError(
+            "nothing to change. Give --bucket, --job, --escrow, --remove-..., --room, --batch-signatures or --cluster"
+        )
     removes = [name for name in given if name.startswith("remove_")]
     if arguments.delete_data and (not removes or arguments.no_push):
         raise UsageError("--delete-data goes with --remove-bucket, --remove-job or --remove-escrow, without --no-push")
@@ -116,7 +128,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     # Delete first, while the permission exists. After a failure, the command can be repeated.
     if arguments.delete_data:
         asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if there else 1.0))
-    jwt = realm.change(layout, now_s)
+    jwt = realm.change(layout, now_s, batch_signatures=arguments.batch_signatures)
     told: dict[str, Any] = {
         "buckets": [f"{name}={','.join(keys)}" for name, keys in layout.buckets.items()],
         "jobs": list(layout.jobs),
@@ -125,7 +137,14 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         "deleted" if arguments.delete_data else "kept": gone,
         "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=there),
     }
-    tell(arguments, told)
+    if arguments.batch_signatures is None:
+        tell(arguments, told)
+        return
+    tell(arguments, {**told, "signatures": "shared" if arguments.batch_signatures else "one for each event"})
+    note(
+        "Each node adopts the setting when its identity is next renewed or enrolled. If the enroller runs from a copy "
+        "of enroller/, copy that folder again."
+    )
 
 
 def _grow(arguments: Namespace, realm: RealmFolder) -> None:

@@ -1,0 +1,85 @@
+"""Follows one delivery of a signed durable event, from the verdict on its claim to its acknowledgement."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from ..errors import AgentBusError, StorageFailed, Unauthorized
+from ..transports._interface import Job, JobView, Opened, Repeated
+from ._replay_claim_store import ClaimStore, PendingDelivery, page_of
+from ._replay_claims import ClaimVerdict
+
+
+class ClaimCounters(Protocol):
+    """The part of `GuardCounters` that counts verdicts."""
+
+    again: int
+    copies: int
+    forgotten: int
+
+
+class ClaimedJob(JobView):
+    """A delivery that completes its claim when it is acknowledged or discarded.
+
+    Hundreds of deliveries wait for their claims at once. This object is therefore also the callback for the verdict,
+    because closures would give the garbage collector several more objects to scan for each delivery.
+
+    Args:
+        consumer, opened, job, then: See `FrameGuard.claim`.
+    """
+
+    __slots__ = ("_consumer", "_counters", "_number", "_page", "_source", "_store", "_stream", "_then")
+
+    def __init__(
+        self,
+        store: ClaimStore,
+        counters: ClaimCounters,
+        consumer: str,
+        opened: Opened,
+        job: Job,
+        then: Callable[[Job, AgentBusError | None], None],
+    ) -> None:
+        self._job = job
+        self._store = store
+        self._counters = counters
+        self._consumer = consumer
+        self._source = opened.source
+        self._number = opened.number
+        self._page, self._stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
+        self._then: Callable[[Job, AgentBusError | None], None] | None = then
+
+    def claim(self, issued_us: int) -> None:
+        """Ask the store for a verdict. `issued_us` is the time of the event's signature."""
+        delivery = PendingDelivery(self._page, self._stream, self._number, self._job, issued_us, self)
+        self._store.judge(self._consumer, delivery)
+
+    def __call__(self, verdict: ClaimVerdict | AgentBusError) -> None:
+        """Pass the verdict to the callback."""
+        then, self._then = self._then, None  # The callback's owner will refer to this job, which would form a cycle.
+        assert then is not None
+        job, counters = self._job, self._counters
+        if verdict is ClaimVerdict.FIRST:
+            then(self, None)
+        elif verdict is ClaimVerdict.AGAIN:
+            counters.again += 1
+            then(self, None)
+        elif isinstance(verdict, AgentBusError):
+            then(job, verdict)
+        elif verdict is ClaimVerdict.FULL:
+            then(job, StorageFailed(f"{self._consumer}: {verdict.value}"))
+        else:
+            if verdict is ClaimVerdict.FORGOTTEN:
+                counters.forgotten += 1
+            else:
+                counters.copies += 1
+            refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
+            then(job, refusal(f"a durable frame of {self._source!r} on {job.subject!r}: {verdict.value}"))
+
+    def ack(self) -> None:
+        self._job.ack()
+        self._store.complete(self._consumer, self._page, self._stream, self._number, self._job.sequence)
+
+    def discard(self) -> None:
+        self._job.discard()
+        self._store.complete(self._consumer, self._page, self._stream, self._number, self._job.sequence)
