@@ -10,7 +10,8 @@ Invariant: a side that fails ends its figure with the reason; other figures go o
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from operator import sub, truediv
 from statistics import median
 from typing import Literal
 
@@ -68,6 +69,8 @@ class Comparison:
         unit: of the measure.
         ours: the side that is ours.
         theirs: the other side; empty to hold our measure itself against the bar.
+        best_of: sides of which the one with the best median becomes `theirs`. Missing peers are left out.
+        difference: whether to subtract the other side's measure, instead of dividing by it.
         better: whether more is better, or less.
         bar: what the ratio, or the measure, must reach; None to tell only.
         hoped: what it would be good to reach.
@@ -78,6 +81,8 @@ class Comparison:
     unit: str
     ours: str
     theirs: str = ""
+    best_of: tuple[str, ...] = ()
+    difference: bool = False
     better: Better = "more"
     bar: float | None = None
     hoped: float | None = None
@@ -118,7 +123,7 @@ class Row:
     """A comparison and how it came out.
 
     Attributes:
-        ratio: ours to theirs; None without another side, or without a result.
+        ratio: ours to theirs, or their difference; None without another side, or without a result.
         ours, theirs: the measures.
         verdict: ``told`` for a comparison without a bar, ``lost`` when messages of ours did not arrive.
         why: what is to be known of it; empty when nothing is.
@@ -174,6 +179,9 @@ async def measure(
 
 def judge(comparison: Comparison, outcome: Outcome) -> Row:
     """What the rounds say of a comparison. Pure."""
+    if comparison.best_of:
+        best = _best(comparison, outcome)
+        comparison = replace(comparison, title=f"{comparison.title} ({best})", theirs=best, best_of=())
     for side in (comparison.ours, comparison.theirs):
         if side in outcome.problems:
             verdict, why = outcome.problems[side]
@@ -183,7 +191,7 @@ def judge(comparison: Comparison, outcome: Outcome) -> Row:
     other = _values(outcome, comparison.theirs, comparison.measure) if comparison.theirs else []
     if not mine or (comparison.theirs and len(other) != len(mine)):
         return Row(comparison=comparison, verdict="failed", why="no rounds")
-    ratio = Spread.of([ours / theirs for ours, theirs in zip(mine, other, strict=True)]) if other else None
+    ratio = Spread.of(list(map(sub if comparison.difference else truediv, mine, other))) if other else None
     lost = {side: int(sum(_values(outcome, side, "lost"))) for side in (comparison.ours, comparison.theirs) if side}
     judged = ratio.median if ratio else median(mine)
     return Row(
@@ -194,6 +202,17 @@ def judge(comparison: Comparison, outcome: Outcome) -> Row:
         verdict="lost" if lost[comparison.ours] else verdict_of(judged, comparison),
         why="; ".join(f"{side} lost {count} messages" for side, count in lost.items() if count),
     )
+
+
+def _best(comparison: Comparison, outcome: Outcome) -> str:
+    """The best of the sides in `best_of`. A side that failed is returned instead, because it may have been the best."""
+    problems = {side: outcome.problems[side][0] for side in comparison.best_of if side in outcome.problems}
+    measured = [side for side in comparison.best_of if side not in problems]
+    failed = [side for side, verdict in problems.items() if verdict == "failed"]
+    if failed or not measured:
+        return (failed or comparison.best_of)[0]
+    choose = max if comparison.better == "more" else min
+    return choose(measured, key=lambda side: median(_values(outcome, side, comparison.measure)))
 
 
 def verdict_of(value: float, comparison: Comparison) -> Verdict:

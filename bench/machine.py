@@ -21,6 +21,8 @@ from .processes import ROOT
 OURS = ("agentbus-network", "nats-py", "protobuf", "uvloop", "structlog", "hdrhistogram")
 PEERS = ("faststream", "pydantic", "pykka", "autogen-core", "nats-py", "protobuf", "uvloop")
 REMEDY = "python -m venv .venv-peers && .venv-peers/bin/pip install -e '.[bench-peers]'"
+CLIENTS = ("nats-py", "nats-core", "natsio")
+CLIENTS_REMEDY = "run make bench with Python 3.13 or newer on PATH, or name it: make bench CLIENTS_PYTHON=..."
 ASK = (
     "import importlib.metadata as m, json, platform, sys\n"
     "def v(n):\n"
@@ -39,13 +41,36 @@ def peers_python() -> str:
 @cache
 def peers_versions() -> dict[str, str | None]:
     """The versions that the peers' interpreter has; None for what is missing. Raises `NotInstalled`."""
+    return _versions_in(peers_python(), PEERS, REMEDY)
+
+
+def _versions_in(python: str, distributions: tuple[str, ...], remedy: str) -> dict[str, str | None]:
     try:
         said = subprocess.run(
-            [peers_python(), "-c", ASK, *PEERS], capture_output=True, text=True, timeout=30, check=True
+            [python, "-c", ASK, *distributions], capture_output=True, text=True, timeout=30, check=True
         ).stdout
     except (OSError, subprocess.SubprocessError) as error:
-        raise NotInstalled(f"{peers_python()} does not run ({error}): {REMEDY}") from None
+        raise NotInstalled(f"{python} does not run ({error}): {remedy}") from None
     return json.loads(said)
+
+
+def clients_python() -> str:
+    """The interpreter of all sides that are compared with the clients of NATS: ``.venv-clients``, or this one."""
+    folder = ROOT / ".venv-clients"
+    return str(folder / "bin" / "python") if (folder / ".ready").exists() else sys.executable
+
+
+@cache
+def clients_versions() -> dict[str, str | None]:
+    """Like `peers_versions`, for `clients_python`."""
+    return _versions_in(clients_python(), CLIENTS, CLIENTS_REMEDY)
+
+
+def python_with_client(client: str) -> str:
+    """The interpreter for agentbus or for one of `CLIENTS`. Raises `NotInstalled`, with the remedy."""
+    if client in CLIENTS and clients_versions()[client] is None:
+        raise NotInstalled(f"{client} is not installed: {CLIENTS_REMEDY}")
+    return clients_python()
 
 
 def python_with(distribution: str) -> str:
@@ -67,6 +92,7 @@ def description() -> dict[str, Any]:
         "nats-server": server_version(),
         "versions": {name: _version(name) for name in OURS},
         "peers": _quietly(peers_versions),
+        "clients": _quietly(clients_versions),
     }
 
 

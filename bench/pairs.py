@@ -40,14 +40,18 @@ async def delivered(
         "publish_rate": count / float(sent["took_s"]),
         "publish_us": float(sent["cpu_s"]) / count * 1e6,
         "lost": float(lost),
+        "hear_us": float(heard["cpu_s"]) / count * 1e6,
+        **({"p99_ms": float(heard["p99_ms"])} if "p99_ms" in heard else {}),
     }
 
 
-async def answered(answer: str, answer_options: dict[str, Any], ask: str, ask_options: dict[str, Any]) -> Measures:
+async def answered(
+    answer: str, answer_options: dict[str, Any], ask: str, ask_options: dict[str, Any], python: str = sys.executable
+) -> Measures:
     """Starts one that answers and one that asks; what both measured. Raises `ChildFailed`."""
-    async with child(answer, answer_options, deadline_s=DEADLINE_S) as answerer:
+    async with child(answer, answer_options, python=python, deadline_s=DEADLINE_S) as answerer:
         await answerer.expect("ready")
-        done = await alone(ask, ask_options)
+        done = await alone(ask, ask_options, python)
         answerer.tell(stop=True)
         told = await answerer.expect("done")
     return {**done, **_numbers(told)}

@@ -58,8 +58,9 @@ def show(console: Console, outcomes: Sequence[Outcome], about: dict[str, Any], p
             console.print(f"{outcome.figure.name}: {why}", markup=False, soft_wrap=True)
     versions = " ".join(f"{name} {value}" for name, value in about["versions"].items())
     peers = " ".join(f"{name} {value or 'missing'}" for name, value in about["peers"].items())
+    clients = " ".join(f"{name} {value or 'missing'}" for name, value in about["clients"].items())
     machine = f"{about['machine']}, {about['cores']} cores, {about['system']}, {about['python']}"
-    for line in (machine, f"nats-server {about['nats-server']} {versions}", f"peers: {peers}"):
+    for line in (machine, f"nats-server {about['nats-server']} {versions}", f"peers: {peers}", f"clients: {clients}"):
         console.print(line, markup=False, soft_wrap=True)
     if preliminary:
         console.print(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ..frame import Figure
 from . import (
     budgets,
+    clients,
     computing,
     declaring,
     drain,
@@ -18,15 +19,18 @@ from . import (
     parts,
     pauses,
     requests,
+    signatures,
     together,
 )
 
 FIGURES: tuple[Figure, ...] = (
+    *clients.FIGURES,
     events.FIGURE,
     faststream.FIGURE,
     requests.FIGURE,
     together.FIGURE,
     durable.FIGURE,
+    signatures.FIGURE,
     inprocess.FIGURE,
     many.FIGURE,
     pauses.FIGURE,

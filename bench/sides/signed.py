@@ -28,6 +28,7 @@ def guard_of(
     clock: Callable[[], float] = time.time,
     valid_s: int = HOUR_S,
     window_s: float = 30.0,
+    batch_signatures: bool = False,
 ) -> Guard:
     """The guard of a node, enrolled from now on."""
     pair = KeyPair(node.encode().ljust(32, b"."))
@@ -42,7 +43,8 @@ def guard_of(
         expires_s=now_s + valid_s,
         issuer=ISSUER.key,
     )
-    return Guard(pair, signed_enrolment(enrolment, ISSUER), ISSUERS, realm, window_s=window_s, clock=clock)
+    signed = signed_enrolment(enrolment, ISSUER)
+    return Guard(pair, signed, ISSUERS, realm, window_s=window_s, clock=clock, batch_signatures=batch_signatures)
 
 
 async def hear_events(
@@ -60,12 +62,20 @@ async def hear_events(
 
 
 async def publish_events(
-    channel: Channel, *, url: str, realm: str, count: int, signed: bool, alone: bool, durable: bool = False
+    channel: Channel,
+    *,
+    url: str,
+    realm: str,
+    count: int,
+    signed: bool,
+    alone: bool,
+    durable: bool = False,
+    batch_signatures: bool = False,
 ) -> dict[str, Any]:
     """Publishes a `Sample` in a loop. `alone`: each in a frame of its own; `durable`: each is stored, 64 at once."""
     message = Sample(**sample_fields())
     assert message.ByteSize() == SAMPLE_BYTES, f"the sample has {message.ByteSize()} bytes"
-    guard = guard_of(realm, "speaking") if signed else None
+    guard = guard_of(realm, "speaking", batch_signatures=batch_signatures) if signed else None
     async with Node(url, realm=realm, name="speaking", guard=guard) as node:
         channel.ready()
         await channel.told()

@@ -12,11 +12,12 @@ from rich.console import Console
 
 from bench import __main__ as command
 from bench import machine, plot, table
-from bench.figures import FIGURES
-from bench.frame import Ground, NotInstalled, Outcome, Side, measure
+from bench.figures import FIGURES, clients
+from bench.frame import Comparison, Ground, NotInstalled, Outcome, Side, judge, measure
 
 BY_NAME = {figure.name: figure for figure in FIGURES}
-APART = ("faststream", "inprocess", "drain", "left")
+OF_CLIENTS = [figure.name for figure in clients.FIGURES]
+APART = ("faststream", "inprocess", "drain", "left", *OF_CLIENTS)
 OWN = [figure for name, figure in BY_NAME.items() if name not in APART]
 
 
@@ -27,6 +28,27 @@ async def test_a_figure_measures_all_it_compares_and_loses_nothing(figure, bench
     for row in outcome.rows:
         assert row.judged is not None
         assert row.judged.median > 0
+
+
+@pytest.mark.parametrize("name", ["latency", "any-requests", "pipeline"])
+async def test_agentbus_is_compared_with_nats_py(name: str, bench_server: str) -> None:
+    figure = replace(BY_NAME[name], sides=BY_NAME[name].sides[:2])
+    comparison = next(each for each in figure.comparisons if each.theirs == "nats-py")
+    outcome = await measure(replace(figure, comparisons=(comparison,)), Ground(bench_server, True, str), 1)
+    (row,) = outcome.rows
+    assert row.why == ""
+    assert min(row.ours.median, row.theirs.median) > 0
+
+
+def test_the_best_installed_side_is_the_reference_unless_one_failed() -> None:
+    runs = {"ours": [{"rate": 6.0}], "slow": [{"rate": 1.0}], "fast": [{"rate": 4.0}]}
+    outcome = Outcome(BY_NAME["steady"], runs=runs, problems={"absent": ("not installed", "install it")})
+    best = Comparison(title="rate", measure="rate", unit="", ours="ours", best_of=("slow", "absent", "fast"))
+    row = judge(best, outcome)
+    assert (row.comparison.title, row.ratio.median) == ("rate (fast)", 1.5)
+    assert judge(replace(best, difference=True), outcome).ratio.median == 2.0
+    outcome.problems["absent"] = ("failed", "it crashed")
+    assert judge(best, outcome).verdict == "failed"
 
 
 async def test_draining_is_measured_under_load(bench_server: str) -> None:
