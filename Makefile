@@ -4,6 +4,11 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 PEERS := .venv-peers
+NATS_CLIENTS := .venv-clients
+NATS_CLIENT_PACKAGES := nats-py==2.17.0 'nats-core[nkeys]==0.2.0' natsio==1.0.1
+# nats-core and natsio need Python 3.13. The first of these interpreters that is new enough is used.
+CLIENTS_PYTHON ?= $(PYTHON) python3.13 python3.14 $$(uv python find --no-project '>=3.13' 2>/dev/null) \
+    $${PYENV_ROOT:-$$HOME/.pyenv}/versions/3.1[3-9]*/bin/python
 OLDEST := .venv-oldest
 RELEASED := .venv-released
 INTEROP := .venv-interop
@@ -72,7 +77,7 @@ check: $(READY)  ## style, types, architecture, generated code, protos
 	$(BIN)/python -m tests.reference --check
 	cd protos && ../$(BIN)/buf lint
 
-bench: $(READY) $(PEERS)/.ready  ## every comparison: a table, JSON and a plot in bench/results/
+bench: $(READY) $(PEERS)/.ready $(NATS_CLIENTS)/.ready  ## every comparison: a table, JSON and a plot in bench/results/
 	$(BIN)/python -m bench $(ARGS)
 
 proto: $(READY)  ## generated code from protos/
@@ -216,5 +221,13 @@ $(PEERS)/.ready: pyproject.toml
 	$(PEERS)/bin/python -m pip install --quiet -e '.[bench-peers]'
 	@touch $@
 
+$(NATS_CLIENTS)/.ready: pyproject.toml
+	@for python in $(CLIENTS_PYTHON); do \
+	    "$$python" -c 'import sys; sys.exit(sys.version_info < (3, 13))' 2>/dev/null || continue; \
+	    "$$python" -m venv --clear $(NATS_CLIENTS) && \
+	    $(NATS_CLIENTS)/bin/python -m pip install --quiet -e . $(NATS_CLIENT_PACKAGES) && touch $@; exit; \
+	done; \
+	echo "Python 3.13 was not found, so nats-core and natsio are left out. To name it: make bench CLIENTS_PYTHON=..."
+
 clean:
-	rm -rf $(VENV) $(NEWEST) $(TRAFFIC) $(GATEWAY_SUITES) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients
+	rm -rf $(VENV) $(NATS_CLIENTS) $(NEWEST) $(TRAFFIC) $(GATEWAY_SUITES) $(PROMETHEUS) $(BROWSER_TOOLS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

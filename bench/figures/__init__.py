@@ -21,6 +21,7 @@ from . import (
     requests,
     signatures,
     together,
+    workers,
 )
 
 FIGURES: tuple[Figure, ...] = (
@@ -31,6 +32,7 @@ FIGURES: tuple[Figure, ...] = (
     together.FIGURE,
     durable.FIGURE,
     signatures.FIGURE,
+    workers.FIGURE,
     inprocess.FIGURE,
     many.FIGURE,
     pauses.FIGURE,
