@@ -74,6 +74,7 @@ nav:
           - guides/content.md
           - guides/gossip.md
           - guides/learning.md
+          - guides/private-data.md
       - Markets:
           - guides/economics.md
           - guides/auctions.md

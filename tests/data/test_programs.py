@@ -34,11 +34,11 @@ LEAKING_TRAP = program("""
 
 async def waiting(node, count=1):
     async with asyncio.timeout(120):
-        while (
-            len((desk := await node.request(WaitingRequest(), WaitingReply, to="north", timeout_s=60)).calls) != count
-        ):
+        while True:
+            desk = await node.request(WaitingRequest(), WaitingReply, to="north", timeout_s=60)
+            if len(desk.calls) == count:
+                return desk
             await asyncio.sleep(0.01)
-    return desk
 
 
 async def decide(node, approved, pair=ANNA):

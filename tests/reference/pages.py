@@ -248,6 +248,7 @@ PAGES: Mapping[str, Page] = {
     "healing": Page("Self-healing", ("agentbus.healing",)),
     "monitoring": Page("Monitoring", ("agentbus.monitoring",)),
     "sharding": Page("Sharding", ("agentbus.sharding",)),
+    "data": Page("Private data analysis", ("agentbus.data",)),
     "hire": Page("Paid services and verified computation", ("agentbus.hire",)),
     "market": Page("Auctions, reputation and escrow", ("agentbus.market", "agentbus.market.escrow")),
     "agreements": Page(
