@@ -3,12 +3,15 @@
 * A `TableOwner` answers questions under its `Terms`, with differential privacy (extra ``data``). `ask` sends a `Count`,
   `Sum`, `Mean` or `Histogram` to several owners, and adds up their answers to a `Statistic`.
 * `overlap` finds the entries that a `ListOwner` has too, by private set intersection (extra ``security``).
+* A `GenomeOwner` answers whether its cohort carries an allele, and `Beacon` serves GA4GH Beacon v2 (extra ``web``).
 * `run_at` runs a WebAssembly program on an owner's table, after a person's approval (extras ``wasm`` and ``security``).
 """
 
 from __future__ import annotations
 
 from ._ask import Statistic, ask
+from ._beacon import Beacon
+from ._genome_owner import GenomeOwner
 from ._list_owner import ListOwner
 from ._questions import Count, Histogram, Mean, Sum
 from ._run_at import run_at
@@ -27,5 +30,7 @@ __all__ = [
     "Statistic",
     "ListOwner",
     "overlap",
+    "GenomeOwner",
+    "Beacon",
     "run_at",
 ]

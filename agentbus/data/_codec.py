@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from ..errors import ConfigurationError, SchemaMismatch
 from ..wire.v1.approvals_pb2 import AnswerReply, AnswerRequest, WaitingReply, WaitingRequest
 from ..wire.v1.data_pb2 import (
+    AlleleAnswer,
+    AskAllele,
     AskOverlap,
     AskStatistic,
     DataColumn,
@@ -21,8 +23,10 @@ from ..wire.v1.data_pb2 import (
 from ._terms import Column, NumericColumn, column_of, folded
 
 __all__ = [
+    "AlleleAnswer",
     "AnswerReply",
     "AnswerRequest",
+    "AskAllele",
     "AskOverlap",
     "AskStatistic",
     "DataOffer",

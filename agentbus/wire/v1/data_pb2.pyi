@@ -24,20 +24,22 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
     LEFT_FIELD_NUMBER: _ClassVar[int]
     EDITION_FIELD_NUMBER: _ClassVar[int]
     PROGRAMS_FIELD_NUMBER: _ClassVar[int]
+    ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
     budget: int
     left: int
     edition: int
     programs: bool
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ...) -> None: ...
+    assembly: str
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ...) -> None: ...
 
 class AskStatistic(_message.Message):
     __slots__ = ("kind", "column", "step", "where", "millionths", "columns")
@@ -94,3 +96,25 @@ class ProgramOutput(_message.Message):
     output: bytes
     failure: str
     def __init__(self, output: _Optional[bytes] = ..., failure: _Optional[str] = ...) -> None: ...
+
+class AskAllele(_message.Message):
+    __slots__ = ("assembly", "chromosome", "start", "reference", "alternate")
+    ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
+    CHROMOSOME_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    REFERENCE_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    assembly: str
+    chromosome: str
+    start: int
+    reference: str
+    alternate: str
+    def __init__(self, assembly: _Optional[str] = ..., chromosome: _Optional[str] = ..., start: _Optional[int] = ..., reference: _Optional[str] = ..., alternate: _Optional[str] = ...) -> None: ...
+
+class AlleleAnswer(_message.Message):
+    __slots__ = ("exists", "other_assembly")
+    EXISTS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
+    exists: bool
+    other_assembly: str
+    def __init__(self, exists: bool = ..., other_assembly: _Optional[str] = ...) -> None: ...

@@ -4,7 +4,8 @@ An owner runs serve, reads what it has given away with log, and checks the resul
 approving it.
 
 An asker finds the owners with ls. ask returns a statistic with differential privacy, overlap finds the entries that two
-lists have in common, and run runs a WebAssembly program on an owner's table.
+lists have in common, and run runs a WebAssembly program on an owner's table. beacon answers questions about genomes
+over HTTP, by GA4GH Beacon v2.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 
 from ..._common_options import Subcommand, add_subcommands
-from . import _asking, _records, _serve
+from . import _asking, _beacon, _records, _serve
 
 ACTS: dict[str, Subcommand] = {
     "serve": _serve.SERVE,
     "ls": _asking.LS,
     "ask": _asking.ASK,
     "overlap": _asking.OVERLAP,
+    "beacon": _beacon.BEACON,
     "run": _asking.RUN,
     "log": _records.LOG,
     "show": _records.SHOW,

@@ -57,6 +57,8 @@ async def _ls(arguments: Namespace) -> None:
 
 
 def _offer_as_json(owner: str, offer: DataOffer) -> dict[str, Any]:
+    if offer.kind == "cohort":
+        return {"name": owner, "kind": offer.kind, "assembly": offer.assembly}
     if offer.kind != "table":
         return {"name": owner, "kind": offer.kind, "most": offer.budget, "left": offer.left}
     columns = {
@@ -70,6 +72,8 @@ def _offer_as_json(owner: str, offer: DataOffer) -> dict[str, Any]:
 
 
 def _offer_as_cells(offer: DataOffer) -> list[str]:
+    if offer.kind == "cohort":
+        return ["", "", f"alleles of {offer.assembly}"]
     if offer.kind != "table":
         return [f"{offer.left} of {offer.budget} entries" if offer.budget else "", "", ""]
     return [

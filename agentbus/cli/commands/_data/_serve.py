@@ -6,7 +6,8 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 
 from agentbus.agents._agent import Agent
-from agentbus.data import ListOwner, TableOwner, Terms
+from agentbus.data import GenomeOwner, ListOwner, TableOwner, Terms
+from agentbus.data._genome_owner import LEAST
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
@@ -15,7 +16,7 @@ from ..._common_options import Subcommand, add_link, count
 from ..._error_output import UsageError
 from ..._output import record
 
-_OPTIONS = ("terms", "column", "asker", "most", "folder", "new")
+_OPTIONS = ("terms", "column", "asker", "most", "folder", "new", "assembly", "least")
 """The options that apply to only some kinds of data."""
 
 
@@ -24,6 +25,10 @@ def _configure(parser: ArgumentParser) -> None:
     parser.add_argument("--terms", metavar="FILE", help="for a table: the TOML file with the terms")
     parser.add_argument("--column", metavar="NAME", help="for a list: the column with the entries")
     parser.add_argument("--most", type=count, metavar="N", help="for a list: the most entries that an asker may test")
+    parser.add_argument("--assembly", metavar="NAME", help="for a VCF file: its reference genome, such as GRCh37")
+    parser.add_argument(
+        "--least", type=count, metavar="N", help=f"for a VCF file: the fewest carriers for a yes (default: {LEAST})"
+    )
     parser.add_argument("--asker", action="append", metavar="NAME", help="without --terms: who may ask; repeatable")
     parser.add_argument("--folder", metavar="FOLDER", help="the folder that records the spent budget")
     parser.add_argument("--new", action="store_true", help="allow a folder without records; never resets a folder")
@@ -33,6 +38,10 @@ def _configure(parser: ArgumentParser) -> None:
 
 def _owner(arguments: Namespace) -> Agent:
     """Create the owner for the kind of data that the arguments describe."""
+    if arguments.assembly or arguments.file.lower().endswith((".vcf", ".vcf.gz", ".vcf.bgz")):
+        _check_options(arguments, "a VCF file", required=("assembly", "asker"), optional=("least",))
+        least = arguments.least or LEAST
+        return GenomeOwner(arguments.file, assembly=arguments.assembly, askers=arguments.asker, least=least)
     if arguments.column and not arguments.terms:
         _check_options(arguments, "a list", required=("column", "asker", "most", "folder"), optional=("new",))
         return ListOwner(

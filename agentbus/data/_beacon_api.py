@@ -1,0 +1,163 @@
+"""The requests and responses of GA4GH Beacon v2, for sequence queries with the granularity ``boolean``.
+
+A parameter that would change the question is refused, never ignored, so that no client mistakes the answer.
+
+Reference: https://docs.genomebeacons.org, framework release 2.1.1.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, cast
+
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from .._validation import shown
+from .._web import web_app
+from ..errors import Busy, Refused
+from ._codec import AskAllele
+from ._vcf import ACCESSION, BASES
+
+API_VERSION = "v2.1.1"
+MAX_BODY_BYTES = 1 << 18
+ALLELE = ("assemblyId", "referenceName", "start", "referenceBases", "alternateBases")
+IGNORED = {"skip", "limit", "pagination", "includeResultsetResponses", "requestedSchema", "apiVersion", "testMode"}
+"""Parameters that cannot change a boolean answer."""
+GRANULARITIES = ("boolean", "count", "record")
+VARIANTS = {"entityType": "genomicVariant", "schema": "ga4gh-beacon-variant-v2.0.0"}
+_NAME = re.compile(r"[!-~]{1,200}")
+_POSITION = re.compile(r"[0-9]{1,18}")
+
+
+class BeaconApi:
+    """The routes of a beacon.
+
+    Args:
+        exists: Answers a question. It raises `Refused` for a wrong question, and `Busy` if the answer is unknown.
+    """
+
+    def __init__(self, beacon_id: str, organization: str, exists: Callable[[AskAllele], Awaitable[bool]]) -> None:
+        self._id = beacon_id
+        self._organization = organization
+        self._exists = exists
+
+    def app(self, host: str, public_url: str) -> Starlette:
+        routes = [Route(path, self._info) for path in ("/", "/info", "/info/")]
+        routes += [Route(path, self._variants, methods=["GET", "POST"]) for path in ("/g_variants", "/g_variants/")]
+        app = web_app(routes, host=host, public_url=public_url, max_body_bytes=MAX_BODY_BYTES)
+        app.add_exception_handler(HTTPException, self._no_route)
+        return app
+
+    async def _info(self, request: Request) -> Response:
+        info = {
+            "id": self._id,
+            "name": f"Beacon of {self._organization}",
+            "apiVersion": API_VERSION,
+            "environment": "prod",
+            "organization": {"id": self._organization, "name": self._organization},
+            "description": "Answers whether an allele is known, at /g_variants with the granularity boolean.",
+        }
+        return _json({"meta": self._meta(), "response": info})
+
+    async def _variants(self, request: Request) -> Response:
+        granularity = "boolean"
+        try:
+            given = _from_body(await request.body()) if request.method == "POST" else {}
+            for name, value in request.query_params.multi_items():
+                _add(given, {name: value})
+            asked = given.pop("requestedGranularity", None) or "boolean"
+            granularity = asked if asked in GRANULARITIES else "boolean"
+            if asked != "boolean":
+                raise Refused(f"the granularity {shown(asked)} is not offered. Use requestedGranularity=boolean")
+            exists = await self._exists(_question(given))
+        except (Refused, Busy) as error:
+            return self._error(400 if isinstance(error, Refused) else 503, str(error), granularity)
+        meta = self._query_meta(granularity) | {"returnedSchemas": [VARIANTS]}
+        return _json({"meta": meta, "responseSummary": {"exists": exists}})
+
+    async def _no_route(self, request: Request, error: Exception) -> Response:
+        assert isinstance(error, HTTPException)
+        response = self._error(error.status_code, "this beacon serves only GET /info, and GET and POST /g_variants")
+        response.headers.update(error.headers or {})
+        return response
+
+    def _error(self, status: int, message: str, granularity: str = "boolean") -> Response:
+        error = {"errorCode": status, "errorMessage": message}
+        return _json({"meta": self._query_meta(granularity), "error": error}, status)
+
+    def _meta(self) -> dict[str, Any]:
+        return {"beaconId": self._id, "apiVersion": API_VERSION, "returnedSchemas": []}
+
+    def _query_meta(self, granularity: str) -> dict[str, Any]:
+        summary: dict[str, Any] = {
+            "apiVersion": API_VERSION,
+            "requestedSchemas": [],
+            "pagination": {},
+            "requestedGranularity": granularity,
+        }
+        return self._meta() | {"returnedGranularity": "boolean", "receivedRequestSummary": summary}
+
+
+def _json(content: Mapping[str, Any], status: int = 200) -> Response:
+    return Response(json.dumps(content), status, media_type="application/json")
+
+
+def _from_body(body: bytes) -> dict[str, Any]:
+    """Return all parameters of a POST request in one mapping, as a GET request has them."""
+    try:
+        content = json.loads(body or b"{}")
+    except (ValueError, RecursionError):
+        raise Refused('the body is not JSON. Send {"meta": {...}, "query": {"requestParameters": {...}}}') from None
+    given = _object("the body", content)
+    given.pop("meta", None)
+    # The framework's schema wants the parameters below the name of the entry type. Most clients leave that level out.
+    for level in ("query", "requestParameters", "g_variant", "genomicVariant"):
+        _add(given, _object(level, given.pop(level, {})))
+        given.pop("$schema", None)
+    return given
+
+
+def _object(name: str, value: object) -> dict[str, Any]:
+    if not isinstance(value, dict):
+        raise Refused(f"{name} is not a JSON object. Write it in braces")
+    return cast("dict[str, Any]", value)
+
+
+def _add(given: dict[str, Any], more: Mapping[str, Any]) -> None:
+    if twice := given.keys() & more.keys():
+        raise Refused(f"{shown(min(twice))} is given twice. Ask for one allele at a time")
+    given.update(more)
+
+
+def _question(given: Mapping[str, Any]) -> AskAllele:
+    given = {name: value for name, value in given.items() if value not in (None, "", [], {}) and name not in IGNORED}
+    remedy = f"Ask for one allele, with {', '.join(ALLELE)}"
+    if others := given.keys() - ALLELE:
+        raise Refused(f"the parameter {shown(min(others))} is not supported. {remedy}")
+    if missing := [name for name in ALLELE if name not in given]:
+        raise Refused(f"the question lacks {', '.join(missing)}. {remedy}")
+
+    def checked(name: str, pattern: re.Pattern[str], wanted: str) -> str:
+        value: Any = given[name]
+        if name == "start" and isinstance(value, list) and len(given[name]) == 1:
+            value = given[name][0]
+        if type(value) not in (str, int) or not pattern.fullmatch(str(value)):  # pyright: ignore[reportUnknownArgumentType]
+            raise Refused(f"{name}={shown(given[name])} is not supported. Give {wanted}")
+        return str(value)  # pyright: ignore[reportUnknownArgumentType]
+
+    chromosome = checked("referenceName", _NAME, "a chromosome such as 2 or chr2")
+    if ACCESSION.fullmatch(chromosome):
+        raise Refused(f"referenceName={chromosome!r} is not supported. Give a chromosome such as 2 or chr2")
+    return AskAllele(
+        assembly=checked("assemblyId", _NAME, "a name such as GRCh37"),
+        chromosome=chromosome,
+        start=int(checked("start", _POSITION, "one position, counted from 0")),
+        reference=checked("referenceBases", BASES, "the letters A, C, G, T and N"),
+        alternate=checked("alternateBases", BASES, "one allele of the letters A, C, G, T and N"),
+    )
