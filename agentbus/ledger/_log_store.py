@@ -12,6 +12,7 @@ from typing import Protocol
 
 from .._subjects import check_name
 from ..errors import Conflict, LedgerInvalid, NotConnected
+from ..messaging._site_placement import hub_of
 from ..storage import Bucket, Put
 from ..transports._interface import Transport
 from ..transports._stream_specs import ONE, default
@@ -142,8 +143,9 @@ class InBucket:
 
     async def open(self, transport: Transport, realm: str) -> None:
         """See `Files`."""
+        hub = await hub_of(transport, realm)
         self._opened = await Bucket.open(
-            transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes
+            transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes, site=hub
         )
         self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # A full bundle must fit into one value.
 

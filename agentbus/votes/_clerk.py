@@ -25,6 +25,7 @@ HOLD_S = 2.0
 must not reply sooner than the active clerk."""
 AT_ONCE = 16_384
 """The number of requests that may wait at a time. Each proposer and each voter has about one."""
+STANDING_BY = "the clerk stands by"
 NEVER = 1 << 62
 """A revision that no key has."""
 
@@ -56,7 +57,7 @@ class Clerk(Agent):
         self._signer = signer
         self._term: ClerkTerm | None = None
         self._active = asyncio.Event()
-        self._trouble = "the clerk stands by"
+        self._trouble = STANDING_BY
 
     @on_start
     async def _begin(self, ctx: Context) -> None:
@@ -103,10 +104,20 @@ class Clerk(Agent):
             raise LedgerInvalid("another clerk has taken over")
 
         try:
-            token = await election.held()
+            token = await self._stand_by(election, ctx)
             await self._serve(await self._open(FencedBucket(store, token), ctx), watch_lease)
         finally:
             await election.end()
+
+    async def _stand_by(self, election: LeaderElection, ctx: Context) -> int:
+        """Wait for the lease, and return its token. Report when the lease cannot be reached."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(HOLD_S):
+                    return await election.held()
+            if election.trouble and election.trouble != self._trouble:
+                ctx.log.warning("the clerk cannot take its lease", error=election.trouble)
+            self._trouble = election.trouble or STANDING_BY
 
     async def _open(self, store: Folder | InBucket, ctx: Context) -> ClerkTerm:
         term = ClerkTerm(store, self._signer, self._charter, ctx)
