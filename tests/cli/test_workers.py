@@ -1,0 +1,161 @@
+"""``agentbus run --workers`` and ``--reload``. tests/interop/check_workers.py adds a gateway and an identity."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+
+import pytest
+from google.protobuf.wrappers_pb2 import Int64Value, StringValue
+
+from agentbus import Node
+from agentbus._subjects import node_of, worker_name, worker_number
+from agentbus.cli._error_output import UsageError
+from agentbus.cli._supervisor._worker import refuse_singletons
+from agentbus.ledger import Ledger
+from agentbus.storage.checkpoints import CheckpointedAgent
+from agentbus.storage.leases import Holder
+from tests.cli.commands import agentbus
+from tests.cli.workers import WAIT_S, command, fetch
+from tests.waiting import until
+
+SHOP = """
+import asyncio, os, pathlib, time
+from google.protobuf.wrappers_pb2 import Int64Value, StringValue
+from agentbus import Agent, on, on_start, on_stop, rpc
+from agentbus.storage.checkpoints import CheckpointedAgent
+
+
+class Shop(Agent):
+    @rpc(StringValue, Int64Value, concurrency=64)
+    async def pid(self, asked, ctx):
+        ctx.log.info(asked.value or "asked")
+        if asked.value == "block":
+            time.sleep(3600)
+        while asked.value == "wait" and not pathlib.Path("go").exists():
+            await asyncio.sleep(0.01)
+        return Int64Value(value=os.getpid())
+
+    @on(Int64Value, durable="orders")
+    async def order(self, order, ctx):
+        ctx.log.info("order", number=order.value)
+
+    @on_start
+    async def begin(self, ctx):
+        ctx.log.info("version 1")
+
+    @on_stop
+    async def end(self, ctx):
+        ctx.log.info("down")
+
+
+class Counter(CheckpointedAgent):
+    pass
+"""
+
+
+@pytest.fixture
+def shop(tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP)
+    return tmp_path
+
+
+async def ask(node, text=""):
+    return (await node.request(StringValue(value=text), Int64Value, to="shop", timeout_s=WAIT_S)).value
+
+
+async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
+    where = ("--url", server.url, "--realm", realm)
+    words = ("shop:Shop", "--workers", "2", "--monitor", "0", "--node-name", "n", "--drain", "120", *where)
+    async with command(*words, cwd=shop) as running, Node(server.url, realm=realm) as node:
+        pids = await running.workers()
+        assert {await ask(node) for _ in range(60)} == set(pids.values())
+        for number in range(20):
+            await node.publish(Int64Value(value=number), durable=True, timeout_s=WAIT_S)
+        assert {entry["number"] for entry in await running.expect("order", 20)} == set(range(20))
+
+        url = running.logged("monitor listening")[0]["metrics"]
+        handled = []
+        while len(handled) < 2:  # On a busy machine, a worker can miss a scrape.
+            handled = re.findall(r'behavior="pid",outcome="handled",worker="(\d)"} (\S+)', await fetch(url))
+        assert await fetch(url.replace("metrics", "readyz")) == "ok\n"
+        assert ([worker for worker, _ in handled], sum(float(count) for _, count in handled)) == (["1", "2"], 60)
+
+        for restarts in (1, 2):
+            os.kill(pids[1], signal.SIGKILL)
+            pids = await running.workers(2 + restarts)
+        assert [entry["restart_in_s"] for entry in running.logged("worker died")] == [0.5, 1.0]
+        assert {await ask(node) for _ in range(60)} == set(pids.values())
+
+        waiting = asyncio.create_task(ask(node, "wait"))
+        await running.expect("wait")
+        running.process.terminate()
+        await running.expect("down")  # The idle worker has stopped, and the other one is draining.
+        (shop / "go").touch()
+        assert await waiting in pids.values()
+        assert await running.ended() == 0
+    assert sorted(entry["node"] for entry in running.logged("down")) == ["n--worker1", "n--worker2"]
+
+
+async def test_killed_parent_leaves_no_worker_even_if_a_handler_blocks(shop, server, realm):
+    words = ("shop:Shop", "--workers", "2", "--drain", "0.1", "--url", server.url, "--realm", realm)
+    async with command(*words, cwd=shop) as running, Node(server.url, realm=realm) as node:
+        await running.workers()
+        blocked = asyncio.create_task(ask(node, "block"))
+        await running.expect("block")
+        running.process.kill()
+        assert await running.ended() == -signal.SIGKILL
+        blocked.cancel()
+        await asyncio.gather(blocked, return_exceptions=True)
+
+
+async def test_singleton_is_refused_once_with_the_remedy(shop):
+    ended = await agentbus("run", "shop:Counter", "--workers", "2", "--url", "nats://127.0.0.1:1", cwd=shop)
+    assert (ended.status, ended.err.count("Run it in a process of its own")) == (2, 1), ended.err
+
+
+@pytest.mark.parametrize("kind", [CheckpointedAgent, Ledger])
+def test_singletons_are_marked(kind):
+    with pytest.raises(UsageError, match=f"{kind.__name__}. must exist only once, because"):
+        refuse_singletons({"one": kind})
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        (("--workers", "0"), "not a whole number above 0"),
+        (("--workers", "1000"), "one for each CPU core"),
+        (("--workers", "2", "--url", "memory://"), "cannot share a memory:// broker"),
+    ],
+)
+async def test_wrong_use_of_workers_is_a_usage_error(shop, words, text):
+    ended = await agentbus("run", "shop:Shop", *words, cwd=shop)
+    assert (ended.status, text in ended.err) == (2, True), ended.err
+
+
+async def test_reload_restarts_after_a_change_and_outlasts_a_syntax_error(shop):
+    async with command("shop:Shop", "--reload", "--url", "memory://", cwd=shop) as running:
+        await running.expect("node started")
+        (shop / "shop.py").write_text("def broken(:\n")
+        await running.expect("the agents have stopped; waiting for a change")
+        await until(lambda: any("SyntaxError" in line and "shop.py, line 1" in line for line in running.lines))
+        (shop / "shop.py").write_text(SHOP.replace("version 1", "version 2"))
+        await running.expect("version 2")
+        running.process.send_signal(signal.SIGTERM)
+        assert await running.ended() == 0
+    assert running.logged("down")
+
+
+def test_worker_name_contains_its_node_and_number():
+    name = worker_name("shop--worker", 12)
+    assert (node_of(name), worker_number(name)) == ("shop--worker", 12)
+    assert (node_of("shop--worker0"), worker_number("shop-1")) == ("shop--worker0", 0)
+
+
+def test_lease_holder_supersedes_its_own_earlier_run_but_not_another_worker():
+    first = Holder(name="shop", epoch=1, node="n--worker1")
+    assert Holder(name="shop", epoch=2, node="n--worker1").supersedes(first)
+    assert not Holder(name="shop", epoch=2, node="n--worker2").supersedes(first)
+    assert Holder(name="shop", epoch=2, node="b").supersedes(Holder(name="shop", epoch=1, node="a"))
