@@ -13,6 +13,7 @@ from .._subjects import check_topic
 from ..errors import (
     StorageFailed,
 )
+from ..transports._domains import uplink_hint
 from ..transports._interface import TOGETHER_S, BatchingTransport, Headers, StoreBatcher, Stored, UnsequencedMessage
 from ._batch_signing import BatchSigner
 from ._batching import MessageBatch
@@ -97,7 +98,8 @@ class DurableEventPort(PortBase):
                 await self._ensure_streams()
         except TimeoutError:
             text = f"{subject}: the realm's streams did not answer within {timeout_s:g} s"
-            raise StorageFailed(f"{text}. Check that jetstream is enabled and that most servers are up.") from None
+            hint = uplink_hint(self.bus.transport) or "Check that jetstream is enabled and that most servers are up"
+            raise StorageFailed(f"{text}. {hint}.") from None
         self._streams_there = True
         return max(0.0, until_s - self.bus.loop.time())
 
@@ -125,7 +127,7 @@ async def _store(sender: FrameSender, subject: str, body: bytes, message_id: str
     headers: Headers | None = {} if signed else None
     stored = await transport.store(subject, body, message_id=message_id, headers=headers, timeout_s=timeout_s)
     if stored.duplicate and signed:
-        kept = await transport.after(stored.stream, subject, stored.sequence - 1)
+        kept = await transport.after(stored.stream, ">", stored.sequence - 1)
         if kept is None or (kept.sequence, kept.body) != (stored.sequence, body):
             raise StorageFailed(f"{subject}: another message is stored under this event's id. Publish it again.")
     return stored

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from ...errors import NotConnected, StorageFailed
+from ...messaging._site_placement import hub_of
 from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
 from ._codec import decode
@@ -31,9 +32,10 @@ lost its connection reconnects sooner."""
 
 
 async def open_election_bucket(node: Node | Context) -> Bucket:
-    """Open the bucket that holds the leases of a realm's leaders."""
+    """Open the bucket that holds the leases of a realm's leaders. In a realm with sites, it is at the hub."""
     bus = node._port().bus  # pyright: ignore[reportPrivateUsage]
-    return await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES)
+    hub = await hub_of(bus.transport, bus.subjects.realm)
+    return await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES, site=hub)
 
 
 class LeaderElection:
