@@ -103,7 +103,7 @@ released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, 
 interop: clients sites torch llama hub wasi gateways browser prometheus traffic workers python314  ## all tests that need large packages or other programs (needs npm and micromamba)
 
 sites: $(READY)  ## a hub and its sites across outages of the uplink
-	$(BIN)/python -m pytest $(wildcard tests/interop/check_sites*.py) $(ARGS)
+	$(BIN)/python -m pytest $(wildcard tests/interop/check_site*.py) $(ARGS)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }

@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Awaitable
 from contextlib import redirect_stdout, suppress
 from dataclasses import dataclass
 from statistics import median
@@ -24,7 +25,7 @@ from .site_network import SiteNetwork, until
 
 DOWN_S = 60.0
 AT_SITE, AT_HUB = 5000, 100
-TIMED, ROUNDS = 10_000, 5
+TIMED, ROUNDS = 10_000, 3
 CATCH_UP_S = 120.0
 
 
@@ -109,8 +110,11 @@ async def revocation(kind: str, down_s: float = DOWN_S) -> float:
             return time.monotonic() - began
 
 
-async def handling_times() -> tuple[float, float]:
-    """Return the median seconds to publish and handle `TIMED` events on one server, and at a linked site."""
+async def handling_times(others: Awaitable[object]) -> tuple[float, float]:
+    """Return the median seconds to publish and handle `TIMED` events on one server, and at a linked site.
+
+    The measurement starts when `others` has finished. By then, the hub copies the site's events.
+    """
     handled: Counter[str] = Counter()
 
     async def timed(node: Node, word: str) -> float:
@@ -126,18 +130,20 @@ async def handling_times() -> tuple[float, float]:
             Node(url, agents=[Books(handled)]) as single,
             network.node("north", "till", agents=[Books(handled)]) as till,
         ):
+            await others
             times = [(await timed(single, f"one{n}-"), await timed(till, f"site{n}-")) for n in range(ROUNDS)]
     return median(one for one, _ in times), median(site for _, site in times)
 
 
 async def measure() -> list[tuple[str, str, str, str, bool]]:
     """Return the measurement, result, reference and bar of each figure, and whether the bar is met."""
-    one_s, site_s = await handling_times()
     names = ("uplink cut", "uplink silent", "with identities", "both servers killed")
-    outages, revocations = await asyncio.gather(
+    waiting = asyncio.gather(
         asyncio.gather(outage("cut"), outage("silent"), outage("cut", secure=True), outage("killed")),
         asyncio.gather(revocation("cut"), revocation("silent")),
     )
+    one_s, site_s = await handling_times(waiting)
+    outages, revocations = await waiting
     rows = [
         (
             f"{AT_SITE:,} + {AT_HUB} events, {DOWN_S:g} s, {name}",

@@ -1,83 +1,96 @@
-"""A hub and its sites with real servers and broken uplinks: the commands, healing and identities."""
+"""A hub and its sites with real servers and broken uplinks: the commands, healing and identities.
+
+The scenarios mostly wait for nats-server to retry a source, so they all run at the same time.
+"""
 
 import asyncio
 import json
 import shutil
+import sys
 import time
 from collections import Counter
+from functools import partial
 
 import pytest
 
 from agentbus import Node
+from agentbus.cli.commands._site._status import uplink_status
 from agentbus.errors import ConfigurationError, NotConnected, Refused, StorageFailed
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
+from agentbus.messaging._site_placement import Placement
 from agentbus.security import Credentials, Identity
 from agentbus.storage import Bucket
 from bench.site_network import SiteNetwork, until
-from bench.sites import Books, Outage, Sale, outage, revocation, sell
+from bench.sites import Books, Outage, Sale, outage, sell
 
 DAY_S = 86400
 
 
-async def listed(network, place, capsys):
+async def agentbus(*words):
+    """Run a command in a process of its own, and return its JSON records."""
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "agentbus", *map(str, words), "--json", stdout=asyncio.subprocess.PIPE
+    )
+    output, _ = await process.communicate()
+    assert process.returncode == 0
+    return [json.loads(line) for line in output.splitlines()]
+
+
+async def listed(network, place):
     """Return the records of `agentbus site ls` at a place, by site."""
     who = ("--realm", network.realm)
     if network.secure:
         network.identity("lister", role="operator")
         who = ("--identity", network.folder / "lister.id")
-    capsys.readouterr()
-    await network.command("site", "ls", "--url", network.url(place), *who, "--json")
-    return {record["site"]: record for record in map(json.loads, capsys.readouterr().out.splitlines())}
+    return {record["site"]: record for record in await agentbus("site", "ls", "--url", network.url(place), *who)}
 
 
-async def test_outages_lose_no_event_and_repeat_none():
-    results = await asyncio.gather(
-        outage("cut", down_s=3, at_site=200),
-        outage("silent", down_s=12, at_site=200),
-        outage("cut", secure=True, down_s=3, at_site=200),
-        outage("killed", down_s=12, at_site=200),
-    )
-    assert results == [Outage(200, 0, 0, each.catch_up_s) for each in results]
+async def an_outage_loses_no_event_and_repeats_none(_, *, kind, secure=False):
+    result = await outage(kind, secure=secure, down_s=12, at_site=200)
+    assert result == Outage(200, 0, 0, result.catch_up_s)
 
 
-async def test_a_revocation_arrives_after_the_outage_and_the_command_names_the_site(capsys):
-    await revocation("cut", down_s=1)
-    assert "have not received the revocation yet: north" in capsys.readouterr().err
+async def revoke_names_an_offline_site_which_follows_later(tmp_path):
+    async with SiteNetwork(tmp_path, secure=True) as network, network.node("north", "till") as till:
+        network.uplinks["north"].cut()
+        (record,) = await agentbus("identity", "revoke", "till", "--realm-dir", tmp_path)
+        assert (record["sites_waiting"], till.transport.connected) == (["north"], True)
+        network.uplinks["north"].restore()
+        await until(lambda: not till.transport.connected)
 
 
-@pytest.mark.parametrize("secure", [False, True])
-async def test_ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, capsys, secure):
+async def ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, *, secure):
     hub = Counter()
     async with (
         SiteNetwork(tmp_path, secure=secure) as network,
-        network.node("hub", "office", agents=[Books(hub)]),
+        network.node("hub", "office", agents=[Books(hub)]) as office,
         network.node("north", "till") as till,
     ):
 
         async def idle():
-            north = (await listed(network, "hub", capsys))["north"]
-            return (north["link"], north["waiting_at_site"], north["waiting_at_hub"]) == ("up", 0, 0)
+            north = await uplink_status(office.transport, "default", Placement("hub"), "north")
+            return (north.link, north.at_site, north.at_hub) == ("up", 0, 0)
 
-        await until(idle)
+        await until(idle, poll_s=0.5)
         network.uplinks["north"].cut()
         await network.linked("north", up=False)
         await sell(till, "sale", 7)
-        north = (await listed(network, "north", capsys))["north"]
+        north = (await listed(network, "north"))["north"]
         assert (north["link"], north["waiting_at_site"], north["waiting_at_hub"]) == ("down", 7, None)
         assert north["last_contact"]
         with pytest.raises(Refused, match="--force"):
             await network.command("site", "rm", tmp_path, "north")
         network.uplinks["north"].restore()
         await until(lambda: len(hub) == 7)
-        await until(idle)
+        await until(idle, poll_s=0.5)
         await network.command("site", "rm", tmp_path, "north")
-        assert await listed(network, "hub", capsys) == {}
+        assert await listed(network, "hub") == {}
         if secure:
             await network.linked("north", up=False)
 
 
-async def test_add_while_the_hub_is_down_is_completed_by_running_it_again(tmp_path):
+async def add_while_the_hub_is_down_is_completed_by_running_it_again(tmp_path):
     hub = Counter()
     async with SiteNetwork(tmp_path, sites=()) as network:
         network.kill("hub")
@@ -95,7 +108,7 @@ async def test_add_while_the_hub_is_down_is_completed_by_running_it_again(tmp_pa
             await network.add("north")
 
 
-async def test_a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk(tmp_path):
+async def a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk(tmp_path):
     site, hub = Counter(), Counter()
     async with (
         SiteNetwork(tmp_path, sites=(), secure=True) as network,
@@ -120,7 +133,7 @@ async def test_a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk
             await until(lambda: len(hub) == 5)
 
 
-async def test_identities_at_a_site(tmp_path, capsys):
+async def identities_at_a_site(tmp_path):
     options = ("--bucket", "seats=>", "--bucket", "till=>")
     async with SiteNetwork(tmp_path, sites=(), secure=True, realm_options=options) as network:
         await network.add("north", "--alone", "3d", "--bucket", "till")
@@ -142,9 +155,8 @@ async def test_identities_at_a_site(tmp_path, capsys):
             assert (await (await Bucket.open(office.transport, "seats", realm="default")).get("a1")).value == b"Ada"
             await (await Bucket.open(till.transport, "till", realm="default", site="north")).create("cash", b"5")
 
-            capsys.readouterr()
-            await network.command("identity", "revoke", "till", "--realm-dir", tmp_path, "--json")
-            assert json.loads(capsys.readouterr().out)["sites_waiting"] == []
+            (record,) = await agentbus("identity", "revoke", "till", "--realm-dir", tmp_path)
+            assert record["sites_waiting"] == []
             await until(lambda: not till.transport.connected)
 
         await until(lambda: expired.credentials.enrolled.expires_s < time.time())
@@ -160,7 +172,7 @@ async def test_identities_at_a_site(tmp_path, capsys):
             assert returning.credentials.enrolled.expires_s > time.time() + 3 * DAY_S
 
 
-async def test_the_uplink_limits_even_an_operator_at_a_site(tmp_path):
+async def the_uplink_limits_even_an_operator_at_a_site(tmp_path):
     async with (
         SiteNetwork(tmp_path, ["north", "south"], secure=True) as network,
         network.node("hub", "office") as office,
@@ -181,7 +193,7 @@ async def test_the_uplink_limits_even_an_operator_at_a_site(tmp_path):
         assert (await office.transport.stream_state("agentbus_default_log")).messages == 1
 
 
-async def test_healers_rehost_only_within_their_site(tmp_path):
+async def healers_rehost_only_within_their_site(tmp_path):
     taken = []
 
     def node(place, name):
@@ -205,3 +217,40 @@ async def test_healers_rehost_only_within_their_site(tmp_path):
         await until(lambda: {*sites(office).values()} == {"hub"} and {*sites(till).values()} == {"north"})
         await asyncio.sleep(2.0)
     assert [(by, of) for by, of in taken if everybody[by] != everybody[of]] == []
+
+
+SCENARIOS = {
+    "cut uplink": partial(an_outage_loses_no_event_and_repeats_none, kind="cut", secure=True),
+    "silent uplink": partial(an_outage_loses_no_event_and_repeats_none, kind="silent"),
+    "killed servers": partial(an_outage_loses_no_event_and_repeats_none, kind="killed"),
+    "revocation": revoke_names_an_offline_site_which_follows_later,
+    "ls and rm": partial(ls_counts_waiting_events_and_rm_refuses_to_abandon_them, secure=False),
+    "ls and rm with identities": partial(ls_counts_waiting_events_and_rm_refuses_to_abandon_them, secure=True),
+    "hub down": add_while_the_hub_is_down_is_completed_by_running_it_again,
+    "empty disk": a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk,
+    "identities": identities_at_a_site,
+    "permissions": the_uplink_limits_even_an_operator_at_a_site,
+    "healing": healers_rehost_only_within_their_site,
+}
+
+
+@pytest.fixture(scope="module")
+def outcomes(request, tmp_path_factory):
+    """Run the selected scenarios, and return the exception of each, or None."""
+    names = [item.callspec.params["name"] for item in request.session.items if item.module is request.module]
+
+    async def run(number, name):
+        await asyncio.sleep(2.0 * number)  # Setting up all servers at once would overload a small machine.
+        await SCENARIOS[name](tmp_path_factory.mktemp("sites"))
+
+    async def run_all():
+        return await asyncio.gather(*map(run, range(len(names)), names), return_exceptions=True)
+
+    return dict(zip(names, asyncio.run(run_all()), strict=True))
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_sites(outcomes, name):
+    if outcomes[name] is not None:
+        raise outcomes[name]

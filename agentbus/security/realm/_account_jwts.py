@@ -31,7 +31,7 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
     allowed = with_sites(state.layout) if state.uplinks else permissions(state.layout)
     scopes = [(key, role, allowed[role]) for role, keys in public.roles.items() for key in keys]
     nothing_stored = AccountLimits(disk_bytes=0, memory_bytes=0, leaves=_leaves(state))
-    imports = imports_of(public.realm, offline("streams", Kind.ACCOUNT).public, domains=bool(state.uplinks))
+    imports = imports_of(public.realm, offline("streams", Kind.ACCOUNT).public, sites=bool(state.uplinks))
     revoked = {**state.revoked, **_former_sites(state)}
     former = [(former.key, former.role, former.until_s) for former in public.former]
     claims = account_claims(public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports)
@@ -51,7 +51,7 @@ def streams_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int, *, 
         f"{realm}-streams",
         limits,
         revoked=_former_sites(state),
-        exports=exports_of(realm, domains=bool(state.uplinks)),
+        exports=exports_of(realm, sites=bool(state.uplinks)),
     )
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
 

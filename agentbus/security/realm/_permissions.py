@@ -261,13 +261,13 @@ def _settled(streams: Iterable[str]) -> tuple[str, ...]:
     )
 
 
-def exports_of(realm: str, *, domains: bool = False) -> list[dict[str, str]]:
+def exports_of(realm: str, *, sites: bool = False) -> list[dict[str, str]]:
     """Return the exports of the streams' account: storing, the JetStream API, and deliveries to consumers.
 
     A JetStream client chooses its reply subject, and the broker checks no permission for that subject. Within one
     account, a stream would store a reply that is sent to one of its subjects, so a client could write where it has no
     permission. The streams are therefore in a separate account without users. The users' account imports the subjects
-    that it needs, and replies return to the users' account, which stores nothing. With `domains`, the
+    that it needs, and replies return to the users' account, which stores nothing. With `sites`, the
     subjects of a realm with sites are exported too.
 
     Reference: NATS documentation, "Streams and services across accounts".
@@ -275,7 +275,7 @@ def exports_of(realm: str, *, domains: bool = False) -> list[dict[str, str]]:
     services = [
         *SERVICES,
         *(f"{realm}.{kind}.>" for kind in KINDS),
-        *(["$JS.*.API.>", f"{realm}.local.>"] if domains else []),
+        *([f"{realm}.local.>"] if sites else []),
     ]
     inboxes = f"{realm}.in.>"
     return [
@@ -284,11 +284,11 @@ def exports_of(realm: str, *, domains: bool = False) -> list[dict[str, str]]:
     ]
 
 
-def imports_of(realm: str, account: str, *, domains: bool = False) -> list[dict[str, str]]:
+def imports_of(realm: str, account: str, *, sites: bool = False) -> list[dict[str, str]]:
     """Return the matching imports of the users' account. `account` is the public key of the streams' account."""
     return [
         {**{key: each[key] for key in ("name", "subject", "type")}, "account": account}
-        for each in exports_of(realm, domains=domains)
+        for each in exports_of(realm, sites=sites)
     ]
 
 

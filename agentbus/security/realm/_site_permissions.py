@@ -88,7 +88,8 @@ def _users_link(realm: str, site: str) -> Permissions:
             *(subject for stream in fixed for subject in _flow_control(stream)),
         ),
         subscribe=(*live, "$SRV.>", f"$JS.{site}.API.STREAM.>"),
-        deaf=(f"{realm}.in.*.own.{HUB}.>", f"{realm}.any.{ENROL_TYPE}", f"{realm}.all.{ENROL_TYPE}"),
+        # The subjects of consumers have more tokens than the replies of the API, which a site sends to the hub's nodes.
+        deaf=(f"{realm}.in.*.own.{HUB}.*.*.*.>", f"{realm}.any.{ENROL_TYPE}", f"{realm}.all.{ENROL_TYPE}"),
     )
 
 
