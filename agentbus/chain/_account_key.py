@@ -45,7 +45,7 @@ class AccountKey:
 
     def sign(self, digest: bytes) -> bytes:
         """Return r, s and the recovery id, in 65 bytes."""
-        return self._key.sign_recoverable(digest, hasher=None)
+        return self._key.sign_recoverable(digest, hasher=None)  # pyright: ignore[reportUnknownMemberType]
 
     @asynccontextmanager
     async def exclusive(self, timeout_s: float) -> AsyncGenerator[None]:

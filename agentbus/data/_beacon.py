@@ -78,7 +78,7 @@ class Beacon(Agent):
             yield
 
     async def _exists(self, ctx: Context, question: AskAllele) -> bool:
-        """Ask all owners. Raises `Refused` if an owner has another assembly, and `Busy` if an owner has not answered."""
+        """Ask all owners. Raises `Refused` for another assembly, and `Busy` if an owner has not answered."""
         assemblies: dict[str, str] = {}
         failures: dict[str, str] = {}
 

@@ -36,11 +36,17 @@ class Allele(NamedTuple):
         name = self.chromosome.upper().removeprefix("CHR")
         start, reference, alternate = self.start, self.reference.upper(), self.alternate.upper()
         if spare := min(len(reference), len(alternate)) - 1:
-            tail = min(spare, len(os.path.commonprefix([reference[::-1], alternate[::-1]])))
-            head = min(spare - tail, len(os.path.commonprefix([reference, alternate])))
+            tail = min(spare, _shared(reference[::-1], alternate[::-1]))
+            head = min(spare - tail, _shared(reference, alternate))
             start += head
             reference, alternate = reference[head : len(reference) - tail], alternate[head : len(alternate) - tail]
         return Allele("MT" if name == "M" else name, start, reference, alternate)
+
+
+def _shared(first: str, second: str) -> int:
+    """Return the length of the common prefix."""
+    length = min(len(first), len(second))
+    return next((index for index in range(length) if first[index] != second[index]), length)
 
 
 def assembly_key(name: str) -> str:

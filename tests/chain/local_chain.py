@@ -70,6 +70,7 @@ class LocalChain:
             return [self.web3.eth.get_transaction_receipt(each)["gasUsed"] for each in hashes]
 
     def _estimate(self, call):
+        """Run the call once. eth-tester would run it a dozen times to find the least gas."""
         if "to" in call:
             self._request("eth_call", [{**call, "gas": hex(GAS)}, "latest"])
         return {"result": GAS}
@@ -86,10 +87,7 @@ class LocalChain:
             return {"error": {"code": -32602, "message": "the range is too large"}}
         try:
             with self._lock:
-                if method == "eth_estimateGas":  # eth-tester would run the call a dozen times.
-                    response = self._estimate(params[0])
-                else:
-                    response = self._request(method, params)
+                response = self._estimate(params[0]) if method == "eth_estimateGas" else self._request(method, params)
         except Exception as error:
             reverted = type(error).__name__ == "TransactionFailed"
             response = {"error": {"code": 3 if reverted else -32000, "message": str(error)}}

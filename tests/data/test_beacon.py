@@ -1,0 +1,207 @@
+"""The VCF reader, `GenomeOwner`, `Beacon`, and their commands."""
+
+import asyncio
+import gzip
+import json
+import signal
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+
+from agentbus import Agent, Node, Refused, rpc
+from agentbus.cli import main
+from agentbus.data import Beacon, GenomeOwner
+from agentbus.data._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
+from agentbus.data._vcf import Allele, read_alleles
+from agentbus.errors import ConfigurationError
+from agentbus.tables import BadInput
+from tests.cli.commands import end, line, running
+from tests.nats_server import NatsServer
+
+ASKED = {"assemblyId": "GRCh37", "referenceName": "2", "start": 99, "referenceBases": "C", "alternateBases": "A"}
+
+
+def vcf(*lines):
+    """Return a file with these lines, each written as ``CHROM POS REF ALT GENOTYPE...``."""
+    rows = [each.split() for each in lines]
+    names = [f"s{number}" for number in range(len(rows[0]) - 4)]
+    table = [["#CHROM", "POS", "ID", "REF", "ALT", "QUAL", "FILTER", "INFO", "FORMAT", *names]]
+    table += [[*row[:2], ".", *row[2:4], ".", "PASS", ".", "GT:DP", *(f"{gt}:1" for gt in row[4:])] for row in rows]
+    return "".join(["##fileformat=VCFv4.2\n", *("\t".join(row) + "\n" for row in table)]).encode()
+
+
+def owner(folder, *lines, assembly="GRCh37", least=1):
+    (folder / "cohort.vcf").write_bytes(vcf(*lines))
+    return GenomeOwner(folder / "cohort.vcf", assembly=assembly, askers=["beacon"], least=least)
+
+
+@asynccontextmanager
+async def client_of(owners, to=None, timeout_s=60.0):
+    beacon = Beacon(to or list(owners), port=0, timeout_s=timeout_s)
+    async with Node("memory://", agents={**owners, "beacon": beacon}), aiohttp.ClientSession(beacon.url) as session:
+        yield session
+
+
+async def outcome(request):
+    """Return the answer, or the status and the message of Beacon's error response."""
+    async with request as response:
+        body = await response.json()
+    assert body["meta"]["returnedGranularity"] == "boolean"
+    if response.status == 200:
+        assert list(body["responseSummary"]) == ["exists"]
+        return body["responseSummary"]["exists"]
+    assert body["error"]["errorCode"] == response.status
+    assert "responseSummary" not in body
+    return f"{response.status} {body['error']['errorMessage']}"
+
+
+async def get(session, **changes):
+    params = {name: value for name, value in (ASKED | changes).items() if value is not None}
+    return await outcome(session.get("/g_variants", params=params))
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        bytes,
+        gzip.compress,
+        lambda content: gzip.compress(content[:70]) + gzip.compress(content[70:]) + gzip.compress(b""),
+        lambda content: b"\xef\xbb\xbf" + content.replace(b"\n", b"\r\n") + b"\r\n",
+    ],
+    ids=["plain", "gzip", "bgzip", "windows"],
+)
+def test_the_reader_counts_samples_for_each_alternate_allele(tmp_path, save):
+    content = vcf(
+        "chr2 100 C A,T 0/1 1|2 ./.",
+        "2 200 G A 1/1 0/0 .",  # One sample is one carrier, even with two copies.
+        "2 200 G A 0/1 0/0 .",  # A repeated line adds no carrier.
+        "2 300 att a,at 0/2 0/0 0/0",
+        "2 300 AT A 0/0 ./1 0/0",  # The same deletion, written without the other allele
+        "chrM 5 A G,<DEL>,* 1 1 2/3",
+        "2 400 A . 0/0 0/0 0/0",
+        "2 500 A C,G,T,AA,AC,AG,AT,CA,CC,CG 0/10 10/10 0/1",
+    )
+    (tmp_path / "cohort").write_bytes(save(content))
+    assert read_alleles(tmp_path / "cohort", 2) == {
+        Allele("2", 99, "C", "A"),
+        Allele("2", 299, "AT", "A"),
+        Allele("MT", 4, "A", "G"),
+        Allele("2", 499, "A", "CG"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b"", "no header line"),
+        (b"id,age\n1,2\n", "no header line"),
+        (b"#CHROM\tPOS\tID\tREF\tALT\tQUAL\tFILTER\tINFO\n", "no samples"),
+        (gzip.compress(vcf("2 100 C A 0/1"), mtime=0)[:-12], "cut off"),
+        (vcf("2 100 C A 0/1 0/1", "2 101 C A 0/1"), "line 4: it has 10 columns"),
+        (vcf("2 1e2 C A 0/1"), "POS"),
+        (vcf("2 100 C A 0/2"), "allele 2"),
+        (vcf("2 100 C A C/A"), "genotype"),
+        (vcf("2 100 C A 1").replace(b"GT:", b"DS:"), "no genotypes"),
+        (vcf("NC_000002.11 100 C A 1"), "such as 2"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_bad_file_is_refused_with_its_cause(tmp_path, content, cause):
+    (tmp_path / "cohort.vcf").write_bytes(content)
+    with pytest.raises(BadInput, match=cause):
+        read_alleles(tmp_path / "cohort.vcf", 1)
+
+
+async def test_an_owner_needs_five_carriers_and_answers_only_its_askers(tmp_path):
+    (tmp_path / "cohort.vcf").write_bytes(vcf("2 100 C A 1 1 1 1 1", "2 101 C A 1/1 1/1 1/1 1/1 0/0"))
+    with pytest.raises(ConfigurationError, match="askers"):
+        GenomeOwner(tmp_path / "cohort.vcf", assembly="GRCh37", askers=[])
+    north = GenomeOwner(tmp_path / "cohort.vcf", assembly="GRCh37", askers=["beacon"])
+    async with Node("memory://", name="north", agents=[north]) as stranger, Node("memory://", name="beacon") as node:
+        for start, exists in [(99, True), (100, False), (101, False)]:
+            asked = AskAllele(assembly="GRCh37", chromosome="2", start=start, reference="C", alternate="A")
+            assert await node.request(asked, AlleleAnswer, to="north", timeout_s=60) == AlleleAnswer(exists=exists)
+        offer = await stranger.request(DescribeData(), DataOffer, to="north", timeout_s=60)
+        assert offer == DataOffer(kind="cohort", assembly="GRCh37")
+        with pytest.raises(Refused, match="not among the askers"):
+            await stranger.request(asked, AlleleAnswer, to="north", timeout_s=60)
+
+
+async def test_the_beacon_answers_get_and_post_for_all_owners(tmp_path):
+    owners = {"north": owner(tmp_path, "chr2 100 C A 0/1"), "south": owner(tmp_path, "2 500 G T,C 0/2")}
+    async with client_of(owners) as session:
+        assert [await get(session, start=start) for start in (98, 99, 100)] == [False, True, False]
+        assert await get(session, referenceName="chr2", assemblyId="hg19", referenceBases="c", limit=10) is True
+        assert await get(session, referenceName="3") is False
+        south = ASKED | {"start": [499], "referenceBases": "G", "alternateBases": "C"}
+        for parameters, exists in [(south, True), ({"g_variant": south}, True), (south | {"start": 500}, False)]:
+            query = {"requestParameters": parameters, "filters": [], "requestedGranularity": "boolean"}
+            body = {"meta": {"apiVersion": "2.0"}, "query": query | {"pagination": {"skip": 0}}}
+            assert await outcome(session.post("/g_variants", json=body)) is exists
+        async with session.get("/info") as response:
+            assert (await response.json())["response"]["id"] == "org.example.beacon"
+
+
+async def test_other_questions_get_the_error_response(tmp_path):
+    async with client_of({"north": owner(tmp_path, "2 100 C A 0/1")}) as session:
+        for name, value in [
+            ("assemblyId", "GRCh38"),
+            ("assemblyId", None),
+            ("start", "-1"),
+            ("start", "90,110"),
+            ("start", "9" * 30),
+            ("end", "100"),
+            ("filters", "NCIT:C20197"),
+            ("alternateBases", "A,T"),
+            ("referenceName", "refseq:NC_000002.11"),
+            ("requestedGranularity", "count"),
+        ]:
+            refusal = await get(session, **{name: value})
+            assert (refusal[:3], name in refusal) == ("400", True), refusal
+        odd = [{"start": True}, {"start": [1, 2]}, {"referenceName": "\ud800"}, {"requestedGranularity": {"a": 1}}]
+        bodies = [json.dumps({"query": {"requestParameters": ASKED | each}}).encode() for each in odd]
+        for body in (b"", b"{", b"[]", b"\xff", b'{"query": 1}', *bodies):
+            assert (await outcome(session.post("/g_variants", data=body))).startswith("400")
+        assert "twice" in await outcome(session.get("/g_variants", params=[*ASKED.items(), ("start", 5)]))
+        assert (await outcome(session.get("/individuals"))).startswith("404")
+        assert (await outcome(session.delete("/g_variants"))).startswith("405")
+
+
+async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp_path):
+    class Silent(Agent):
+        @rpc(AskAllele, AlleleAnswer)
+        async def answer(self, asked, ctx):
+            await asyncio.Event().wait()
+
+    async with client_of({"north": owner(tmp_path, "2 100 C A 0/1")}, to=["north", "south"]) as session:
+        assert await get(session) is True
+        refusal = await get(session, start=5)
+        assert (refusal[:3], "south" in refusal) == ("503", True)
+    async with client_of({"north": owner(tmp_path, "2 100 C A 0/1"), "south": Silent()}, timeout_s=3600) as session:
+        assert await get(session) is True
+    async with client_of({"south": Silent()}, timeout_s=0.01) as session:
+        assert (await get(session)).startswith("503")
+
+
+async def test_the_commands_serve_a_cohort(tmp_path):
+    (cohort := tmp_path / "cohort.vcf.gz").write_bytes(gzip.compress(vcf("2 100 C A 0/1 0/1")))
+    serve = ["data", "serve", str(cohort), "--assembly", "GRCh37", "--least", "2", "--name", "north"]
+    assert main([*serve, "--url", "memory://"]) == 2  # --asker is missing.
+    (tmp_path / "nats").mkdir()
+    server = NatsServer(tmp_path / "nats")
+    server.start()
+    link = ("--url", server.url, "--json")
+    try:
+        async with (
+            running(*serve, "--asker", "beacon", *link) as north,
+            running("data", "beacon", "--to", "north", "--port", "0", "--timeout", "60", *link) as beacon,
+        ):
+            await line(north.stdout)
+            url = json.loads(await line(beacon.stdout))["url"]
+            assert url.startswith("http://127.0.0.1:")
+            async with aiohttp.ClientSession(url) as session:
+                assert await get(session) is True
+            assert (await end(beacon, signal.SIGTERM)).status == 0
+    finally:
+        server.stop(kill=True)
