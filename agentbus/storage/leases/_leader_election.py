@@ -129,6 +129,13 @@ class LeaderElection:
         await self._held.wait()
         return self.token
 
+    @property
+    def trouble(self) -> str:
+        """The reason why nobody can take the lease, or an empty string."""
+        return (
+            f"the lease's store does not answer. {self._leases.uplink_hint}".strip() if self._leases.unavailable else ""
+        )
+
     async def lost(self) -> None:
         """Wait until the lease, which is held, has been lost."""
         await self._leases.lease(self._key).lost.wait()
