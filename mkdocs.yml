@@ -75,6 +75,7 @@ nav:
           - guides/gossip.md
           - guides/learning.md
           - guides/private-data.md
+          - guides/genomes.md
       - Markets:
           - guides/economics.md
           - guides/auctions.md
