@@ -49,18 +49,13 @@ def between(low: float, high: float, kind: Callable[[str], float] = int) -> Call
 
 def parser(example: ModuleType, *, svg: bool = True) -> argparse.ArgumentParser:
     """Create a parser with the common options. The example's docstring is the help text."""
-    found = argparse.ArgumentParser(
-        prog=f"python -m {example.__name__}",
-        description=example.__doc__,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-        allow_abbrev=False,
-    )
-    found.add_argument("--seed", type=between(0, 10**9), default=1, metavar="N", help="the first seed (default 1)")
-    found.add_argument("--runs", type=between(1, 1000), default=1, metavar="N", help="number of seeds (default 1)")
-    found.add_argument("--json", type=_output_file, metavar="FILE", help="write the figures as JSON")
+    command = argparse.ArgumentParser(f"python -m {example.__name__}", description=example.__doc__, allow_abbrev=False)
+    command.add_argument("--seed", type=between(0, 10**9), default=1, metavar="N", help="the first seed (default 1)")
+    command.add_argument("--runs", type=between(1, 1000), default=1, metavar="N", help="number of seeds (default 1)")
+    command.add_argument("--json", type=_output_file, metavar="FILE", help="write the figures as JSON")
     if svg:
-        found.add_argument("--svg", type=_output_file, metavar="FILE", help="write a picture of the first seed")
-    return found
+        command.add_argument("--svg", type=_output_file, metavar="FILE", help="write a picture of the first seed")
+    return command
 
 
 def run(options: argparse.Namespace, measure: Callable[[int], Figures]) -> int:

@@ -40,14 +40,16 @@ def records(seed: int, spread: int) -> list[tuple[str, Login]]:
 async def replay(url: str | None, logins: list[tuple[str, Login]], *, share: bool) -> dict[str, float]:
     """Send the logins to twelve gateways, each on its own node, and return the figures."""
     gateways = {name: (Liar if name in LIARS else Gateway)(NAMES if share else []) for name in NAMES}
-    guesses, detectable_at = Counter[str](), None
+    guesses: Counter[str] = Counter()
+    detectable_at = None  # The time of the guess that brings the shared sum to its threshold.
     async with AsyncExitStack() as stack:
         for name, gateway in gateways.items():
             await stack.enter_async_context(Node(url, realm="blocklist", agents={name: gateway}))
         client = await stack.enter_async_context(Node(url, realm="blocklist"))
         for name, login in logins:
             sent_at = time.time()
-            if not (await client.request(Gateway.log_in, login, to=name)).blocked and login.address == GUESSER:
+            verdict = await client.request(Gateway.log_in, login, to=name)
+            if login.address == GUESSER and not verdict.blocked:
                 guesses[name] += 1
                 honest_counts = [guesses[each] for each in NAMES if each not in LIARS]
                 if detectable_at is None and trimmed_sum(honest_counts) >= SHARED_THRESHOLD:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
@@ -44,7 +44,7 @@ class Gateway(Agent):
 
     def __init__(self, trusted: Collection[str]) -> None:
         self.trusted = trusted
-        self.failures: deque[tuple[float, str]] = deque()
+        self.failures: list[tuple[float, str]] = []
         self.counts: Counter[str] = Counter()
         self.reports: dict[str, tuple[float, dict[str, int]]] = {}
         self.blocked_at: dict[str, float] = {}
@@ -52,7 +52,6 @@ class Gateway(Agent):
     @rpc(Login, Verdict)
     async def log_in(self, login: Login, ctx: Context) -> Verdict:
         now = ctx.clock()
-        self.expire(now)
         if login.address in self.blocked_at:
             return Verdict(blocked=True)
         if not login.correct:
@@ -85,9 +84,6 @@ class Gateway(Agent):
 
     def expire(self, now: float) -> None:
         """Drop the failures that are older than a minute, and the blocks that are over."""
-        while self.failures and now - self.failures[0][0] > WINDOW_S:
-            _, address = self.failures.popleft()
-            self.counts[address] -= 1
-            if not self.counts[address]:
-                del self.counts[address]
+        self.failures = [(at, address) for at, address in self.failures if now - at <= WINDOW_S]
+        self.counts = Counter(address for _, address in self.failures)
         self.blocked_at = {address: at for address, at in self.blocked_at.items() if now - at < BLOCK_S}

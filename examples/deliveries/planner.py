@@ -17,11 +17,10 @@ def plan(town: Town, orders: Sequence[int], seed: int) -> list[list[int]]:
     pyvrp = require("pyvrp", "routing")
     if not orders:
         return []
-    day = town.places[DEPOT]
+    day, places = town.places[DEPOT], {order: town.places[order] for order in orders}
     clients = [
         pyvrp.Client(order, pickup=[at.weight], service_duration=at.service, tw_early=at.opens, tw_late=at.closes)
-        for order in orders
-        for at in [town.places[order]]
+        for order, at in places.items()
     ]
     data = pyvrp.ProblemData(
         locations=[pyvrp.Location(place.x, place.y) for place in town.places],

@@ -77,11 +77,14 @@ class Van(Agent):
         stops = self.open_stops(request.now)
         self.route = self.schedule([], request.now) or self.route
         self.broken = True
-        return Orders(numbers=[stop for stop in stops if stop not in dict(self.route)])
+        return Orders(numbers=[stop for stop in stops if stop not in self.open_stops(request.now)])
 
     def open_stops(self, now: int) -> list[int]:
         """Return the orders for which the van has not set out yet."""
         return [place for place, leaves in self.route if leaves >= now and place != DEPOT]
+
+    def begun(self, now: int) -> Route:
+        return [(place, leaves) for place, leaves in self.route if leaves < now]
 
     def length(self, route: Route) -> int:
         return sum(self.town.distance[a][b] for a, b in pairwise([DEPOT, *(place for place, _ in route)]))
@@ -89,7 +92,7 @@ class Van(Agent):
     def with_order(self, stops: list[int], order: int, now: int) -> Route | None:
         """Return the shortest feasible route that inserts an order into the open stops."""
         way = self.town.distance
-        here = [DEPOT, *(place for place, leaves in self.route if leaves < now)][-1]
+        here = begun[-1][0] if (begun := self.begun(now)) else DEPOT
         detours = [way[a][order] + way[order][b] - way[a][b] for a, b in pairwise([here, *stops, DEPOT])]
         for at in sorted(range(len(detours)), key=lambda at: detours[at]):
             if route := self.schedule([*stops[:at], order, *stops[at:]], now):
@@ -103,16 +106,18 @@ class Van(Agent):
         route open to changes.
         """
         places, way = self.town.places, self.town.distance
-        route = [(place, leaves) for place, leaves in self.route if leaves < now]
+        route = self.begun(now)
         if len(route) == len(self.route):  # The van is on its way home.
             return None
-        if sum(places[place].weight for place in [*dict(route), *stops] if place != DEPOT) > self.town.capacity:
+        loaded = [place for place, _ in route]
+        if sum(places[order].weight for order in loaded + stops) > self.town.capacity:
             return None
         here, free = DEPOT, now
         for place, leaves in route:
             here, free = place, max(now, leaves + way[here][place] + places[place].service)
         for place in [*stops, DEPOT]:
-            arrives = max(free + way[here][place], places[place].closes if place == DEPOT else places[place].opens)
+            earliest = places[place].closes if place == DEPOT else places[place].opens
+            arrives = max(free + way[here][place], earliest)
             if arrives > places[place].closes:
                 return None
             route.append((place, arrives - way[here][place]))

@@ -28,7 +28,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         prior = probability_map(seed)
         by_loss = {loss: swarm(prior, seed, options.steps, options.lost, loss) for loss in {options.loss, 0, 1}}
         searches = {
-            f"swarm, {options.loss:.0%} of messages lost": by_loss[options.loss],
+            f"swarm, {100 * options.loss:g}% of messages lost": by_loss[options.loss],
             "no message lost": by_loss[0],
             "no radio": by_loss[1],
             "fixed strips": strips(options.steps, options.lost),

@@ -31,8 +31,7 @@ class Drone(Agent):
 
     @on(Track)
     async def receive(self, track: Track, ctx: Context) -> None:
-        known = self.others.get(ctx.sender)
-        if ctx.sender != ctx.me and (known is None or len(track.cells) > len(known.cells)):
+        if ctx.sender != ctx.me:
             self.others[ctx.sender] = track
             self.received_at[ctx.sender] = ctx.now()
 

@@ -39,8 +39,10 @@ def strips(steps: int, lost: int) -> list[list[int]]:
     """Let each drone sweep its own strip, there and back. Nobody takes over the strip of a lost drone."""
     tracks: list[list[int]] = []
     for number in range(DRONES):
-        rows = range(number * ROWS, (number + 1) * ROWS)
-        strip = [row * SIDE + column for row in rows for column in range(SIDE)[:: -1 if row % 2 else 1]]
+        strip: list[int] = []
+        for row in range(number * ROWS, (number + 1) * ROWS):
+            cells = range(row * SIDE, (row + 1) * SIDE)
+            strip += reversed(cells) if row % 2 else cells
         flown = min(steps, LOST_AT) if number in LOSS_ORDER[:lost] else steps
         tracks.append(list(islice(cycle(strip + strip[::-1]), flown + 1)))
     return tracks

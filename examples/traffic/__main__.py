@@ -41,7 +41,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 "max-pressure / this row": outcomes["max-pressure"].delay_s / outcome.delay_s,
                 "arrived": outcome.arrived,
                 "longest red, s": outcome.longest_red_s(),
-                "shortest yellow, s": outcome.shortest_yellow_s(),
             }
             for title, outcome in outcomes.items()
         }

@@ -8,7 +8,7 @@ from contextlib import suppress
 from agentbus import AgentBusError, Node
 from agentbus.testing import Simulation
 
-from .crossing import Crossing, Phase, Readings, Signal
+from .crossing import Crossing, Readings, Signal
 from .town import CROSSINGS, Town
 
 
@@ -17,21 +17,14 @@ def control(town: Town, failed_agents: Collection[str] = (), failed_sensors: Col
     signals = {name: Signal(town.fixed_plan(name)) for name in CROSSINGS}
     failure_s = town.seconds // 3
 
-    def read_sensors(name: str) -> Readings | None:
-        if name in failed_sensors and town.now >= failure_s:
-            return None
-        signal, phases = signals[name], list[Phase]()
-        for number, (lights, _) in enumerate(signal.plan):
-            incoming, outgoing = town.count(name, lights)
-            phases.append(Phase(incoming=incoming, outgoing=outgoing, red_s=signal.red_s(number, town.now)))
-        return Readings(phases=phases, green=signal.green)
-
     async def choose(roadside: Node, name: str) -> int:
         """Ask the agent. Without readings or without a reply, the signal follows its fixed plan."""
-        if (readings := read_sensors(name)) is not None:
+        signal = signals[name]
+        if name not in failed_sensors or town.now < failure_s:
+            readings = Readings(phases=[town.count(name, lights) for lights, _ in signal.plan], green=signal.green)
             with suppress(AgentBusError):
                 return (await roadside.request(Crossing.choose, readings, to=name, timeout_s=0.1)).phase
-        return signals[name].fixed_choice(town.now)
+        return signal.fixed_choice(town.now)
 
     async def scenario(sim: Simulation) -> None:
         for name in CROSSINGS:

@@ -20,7 +20,6 @@ class Phase(Message, package="examples.traffic"):
 
     incoming: int
     outgoing: int
-    red_s: int
 
 
 class Readings(Message, package="examples.traffic"):
@@ -37,16 +36,15 @@ class Crossing(Agent):
 
     @rpc(Readings, Choice)
     async def choose(self, readings: Readings, ctx: Context) -> Choice:
-        def priority(number: int) -> tuple[int, int, bool]:
+        def priority(number: int) -> tuple[int, bool]:
             phase = readings.phases[number]
-            overdue_s = phase.red_s if phase.red_s >= OVERDUE_S else 0
-            return overdue_s, phase.incoming - phase.outgoing, number == readings.green
+            return phase.incoming - phase.outgoing, number == readings.green  # A tie keeps the current phase.
 
         return Choice(phase=max(range(len(readings.phases)), key=priority))
 
 
 class Signal:
-    """The controller at the roadside. It adds yellow to every change, and knows the fixed plan.
+    """The controller at the roadside. It enforces the safety rules for any choice, and knows the fixed plan.
 
     Args:
         plan: the lights and the seconds of each green phase. The lights have SUMO's letter for each movement.
@@ -61,20 +59,21 @@ class Signal:
     def may_change(self, now: int) -> bool:
         return now - self.green_from >= MIN_GREEN_S
 
-    def red_s(self, phase: int, now: int) -> int:
-        return 0 if phase == self.green else now - self.red_from[phase]
-
     def fixed_choice(self, now: int) -> int:
         """Return the phase that the fixed plan chooses."""
         over = now - self.green_from >= self.plan[self.green][1]
         return (self.green + 1) % len(self.plan) if over else self.green
 
     def change(self, phase: int, now: int) -> None:
+        """Change to a phase, unless another phase is overdue."""
+        overdue = [each for each, since in enumerate(self.red_from) if each != self.green and now - since >= OVERDUE_S]
+        phase = min(overdue, key=lambda each: self.red_from[each], default=phase)
         if phase != self.green:
             self.previous, self.green = self.green, phase
             self.green_from = self.red_from[self.previous] = now + YELLOW_S
 
     def lights(self, now: int) -> str:
+        """Return the lights to show. During a change, the movements that lose their green are yellow."""
         before, after = self.plan[self.previous][0], self.plan[self.green][0]
         if now >= self.green_from:
             return after

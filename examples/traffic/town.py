@@ -15,7 +15,7 @@ from xml.etree import ElementTree
 
 from examples.experiments import ExampleError, require
 
-from .crossing import YELLOW_S
+from .crossing import YELLOW_S, Phase
 
 CROSSINGS = [f"{column}{row}" for column in "ABCD" for row in range(4)]
 GRID = "--grid --grid.number 4 --grid.length 200 --grid.attach-length 200 --default.lanenumber 2 --no-turnarounds"
@@ -32,29 +32,21 @@ class Outcome:
     vehicles: list[int]
     lights: dict[str, list[str]]
 
-    def signals(self) -> list[str]:
-        """Return a string for each movement of each crossing, with one letter per second."""
-        return ["".join(letters) for states in self.lights.values() for letters in zip(*states, strict=True)]
-
     def longest_red_s(self) -> int:
-        return max(len(red) for signal in self.signals() for red in re.findall("r*", signal))
-
-    def shortest_yellow_s(self) -> int:
-        return min((len(y) for signal in self.signals() for y in re.findall("[Gg](y*)r", signal)), default=YELLOW_S)
+        movements = ["".join(letters) for states in self.lights.values() for letters in zip(*states, strict=True)]
+        return max(len(red) for letters in movements for red in re.findall("r*", letters))
 
 
 class Town:
     """A running simulation. Create it with `simulate`."""
 
     def __init__(self, folder: Path, kind: str, seed: int, seconds: int) -> None:
-        self.sumo, programs = require("libsumo", "traffic"), Path(require("sumo", "traffic").SUMO_HOME, "bin")
+        self.sumo = require("libsumo", "traffic")
         self.now, self.seconds, self.report = 0, seconds, folder / "report.xml"
         self.vehicles: list[int] = []
         self.lights: dict[str, list[str]] = {name: [] for name in CROSSINGS}
         roads, trips = folder / "roads.net.xml", folder / "trips.xml"
-        signals = f"--tls.set {','.join(CROSSINGS)} --tls.default-type {kind} --tls.yellow.time {YELLOW_S}"
-        command = [programs / "netgenerate", *GRID.split(), *signals.split(), "-o", roads]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        _write_roads(roads, kind)
         trips.write_text(_trips(roads, seed, seconds), "utf-8")
         files = ["-n", str(roads), "-r", str(trips), "--tripinfo-output", str(self.report)]
         # By default, SUMO teleports vehicles out of jams, which would hide a bad controller.
@@ -67,11 +59,11 @@ class Town:
         phases = self.sumo.trafficlight.getAllProgramLogics(crossing)[0].phases
         return [(phase.state, phase.duration) for phase in phases if "y" not in phase.state]
 
-    def count(self, crossing: str, lights: str) -> tuple[int, int]:
+    def count(self, crossing: str, lights: str) -> Phase:
         """Return the vehicles before and behind a crossing, summed over the movements that are green in `lights`."""
         lanes = [pair for pair, light in zip(self.movements[crossing], lights, strict=True) if light in "Gg"]
         on_lane = self.sumo.lane.getLastStepVehicleNumber
-        return sum(on_lane(before) for before, _ in lanes), sum(on_lane(behind) for _, behind in lanes)
+        return Phase(incoming=sum(on_lane(lane) for lane, _ in lanes), outgoing=sum(on_lane(lane) for _, lane in lanes))
 
     def show(self, crossing: str, lights: str) -> None:
         self.sumo.trafficlight.setRedYellowGreenState(crossing, lights)
@@ -109,6 +101,12 @@ def simulate(kind: str, seed: int, seconds: int, control: Callable[[Town], None]
                 while town.step():
                     pass
         return town.outcome()
+
+
+def _write_roads(path: Path, kind: str) -> None:
+    program = Path(require("sumo", "traffic").SUMO_HOME, "bin", "netgenerate")
+    signals = f"--tls.set {','.join(CROSSINGS)} --tls.default-type {kind} --tls.yellow.time {YELLOW_S}"
+    subprocess.run([program, *GRID.split(), *signals.split(), "-o", path], check=True, stdout=subprocess.DEVNULL)
 
 
 def _trips(network: Path, seed: int, seconds: int) -> str:

@@ -11,6 +11,7 @@ from examples.deliveries import planner
 from examples.deliveries.__main__ import main
 from examples.deliveries.check import check
 from examples.deliveries.dispatch import drive, morning_plan
+from examples.deliveries.instance import read
 from examples.deliveries.town import Place, Town, calls, generate
 from examples.deliveries.van import Van
 
@@ -24,6 +25,15 @@ NODE_COORD_SECTION\n1 0 0\n2 3 4\n3 6 8\n4 30 40
 DEMAND_SECTION\n1 0\n2 5\n3 11\n4 5
 {WINDOWS}DEPOT_SECTION\n1\n-1
 """
+SOLOMON = """small\n\nVEHICLE\nNUMBER CAPACITY\n2 10\n\nCUSTOMER
+CUST NO. XCOORD. YCOORD. DEMAND READY TIME DUE DATE SERVICE TIME
+0 0 0 0 0 200 0\n1 3 4 5 10 100 1\n2 6 8 11 10 100 1\n3 30 40 5 0 20 1
+"""
+
+
+def with_matrix(rows):
+    header = "EXPLICIT\nEDGE_WEIGHT_FORMAT : FULL_MATRIX\nEDGE_WEIGHT_SECTION\n"
+    return INSTANCE.replace("EUC_2D", header + "\n".join(rows)).encode()
 
 
 @pytest.fixture(autouse=True)
@@ -98,7 +108,7 @@ def test_impossible_orders_of_an_instance_are_refused_with_their_reason(tmp_path
     output = capsys.readouterr().out
     assert "order 2 is refused, because it is heavier than a van" in output
     assert "order 3 is refused, because no van can reach it in time" in output
-    expected = {"length": 10, "refused": 2, "broken rules": 0, "length / last row": 1.25}
+    expected = {"length": 10, "refused": 2, "length / last row": 1.25}
     assert json.loads(figures.read_text())["mean"]["bids and trade"] == expected
 
 
@@ -110,16 +120,45 @@ def test_impossible_orders_of_an_instance_are_refused_with_their_reason(tmp_path
         (INSTANCE.replace("4 0 20", "4 20 0").encode(), "node 4"),
         (INSTANCE.replace("1\n-1", "1\n2\n-1").encode(), "only depot"),
         (INSTANCE.replace("3 11", "3 heavy").encode(), "not a usable instance"),
+        (with_matrix(["9 9 9 9"] * 4), "0 on the diagonal"),
+        (with_matrix(["0 1", "1 0"]), "each pair of nodes"),
         (b"Dear reader", "not a usable instance"),
         (b"\xff\xfe\x00", "not a usable instance"),
         (b"", "it has no NODE_COORD"),
     ],
-    ids=["no windows", "short section", "reversed window", "two depots", "word", "text", "binary", "empty"],
+    ids=[
+        "no windows",
+        "short",
+        "reversed",
+        "two depots",
+        "word",
+        "diagonal",
+        "small matrix",
+        "text",
+        "binary",
+        "empty",
+    ],
 )
 def test_an_unusable_instance_is_explained(content, cause, tmp_path, capsys):
     (tmp_path / "bad.vrp").write_bytes(content)
     assert main(["--instance", str(tmp_path / "bad.vrp")]) == 1
     assert cause in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "text",
+    [SOLOMON, "\ufeff" + INSTANCE.removeprefix("NAME : small\n"), INSTANCE.replace("EDGE_WEIGHT_TYPE : EUC_2D\n", "")],
+    ids=["Solomon's format", "byte order mark", "no edge weight type"],
+)
+def test_other_forms_of_an_instance_give_the_same_town(text, tmp_path):
+    (tmp_path / "plain").write_text(INSTANCE)
+    (tmp_path / "other").write_text(text, "utf-8", newline="\r\n")
+    assert read(tmp_path / "other") == read(tmp_path / "plain")
+
+
+def test_the_matrix_of_an_instance_replaces_straight_lines(tmp_path):
+    (tmp_path / "roads").write_bytes(with_matrix(["0 1 2 3.5", "4 0 5 6", "7 8 0 9", "1 2 3 0"]))
+    assert read(tmp_path / "roads").distance[:2] == [[0, 10, 20, 35], [40, 0, 50, 60]]
 
 
 def test_the_error_for_missing_pyvrp_names_the_extra(monkeypatch, capsys):

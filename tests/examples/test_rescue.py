@@ -44,6 +44,19 @@ def test_the_goal_of_a_silent_drone_is_free_again():
     assert (drone.choose_goal(14.0), drone.choose_goal(15.0)) == (101, 100)
 
 
+def test_the_track_of_a_restarted_drone_replaces_its_longer_track():
+    prior = probability_map(1)
+    listener, restarted = Drone(prior, 0), Drone(prior, 500)
+    listener.others["other"], listener.received_at["other"] = Track(cells=[100] * 50, goal=100), 0.0
+
+    async def scenario(sim):
+        await sim.node("both", agents={"listener": listener, "other": restarted})
+        await sim.sleep(1.5)
+
+    Simulation().run(scenario)
+    assert list(listener.others["other"].cells) == restarted.cells
+
+
 def test_the_swarm_beats_both_references(tmp_path, capsys):
     figures, picture = tmp_path / "figures.json", tmp_path / "picture.svg"
     assert main(["--steps", "50", "--watch", "--json", str(figures), "--svg", str(picture)]) == 0

@@ -11,12 +11,10 @@ from examples.traffic.town import Outcome
 
 
 @pytest.mark.parametrize(
-    ("incoming", "outgoing", "red_s", "chosen"),
-    [(6, 0, 10, 0), (6, 3, 10, 1), (5, 0, 10, 1), (1, 9, 100, 0)],
-    ids=["higher pressure", "full road behind", "tie", "overdue"],
+    ("incoming", "outgoing", "chosen"), [(6, 0, 0), (6, 3, 1), (5, 0, 1)], ids=["higher", "full road behind", "tie"]
 )
-async def test_a_crossing_chooses_by_pressure_unless_a_phase_is_overdue(incoming, outgoing, red_s, chosen, url):
-    phases = [Phase(incoming=incoming, outgoing=outgoing, red_s=red_s), Phase(incoming=5, outgoing=0, red_s=0)]
+async def test_a_crossing_chooses_by_pressure(incoming, outgoing, chosen, url):
+    phases = [Phase(incoming=incoming, outgoing=outgoing), Phase(incoming=5, outgoing=0)]
     async with Node(url, agents=[Crossing()]) as node:
         assert (await node.request(Crossing.choose, Readings(phases=phases, green=1), timeout_s=60)).phase == chosen
 
@@ -29,9 +27,14 @@ def test_the_fixed_plan_has_three_seconds_of_yellow():
     assert lights == ["Gr"] * 10 + ["yr"] * 3 + ["rG"] * 9 + ["ry"] * 3 + ["Gr"]
 
 
-def test_an_outcome_shows_long_red_and_missing_yellow():
-    outcome = Outcome(0.0, 0, [], {"A0": ["Gr", "yr", "rG", "rr", "rr"]})
-    assert (outcome.longest_red_s(), outcome.shortest_yellow_s()) == (3, 0)
+@pytest.mark.parametrize("plan", [["Gr", "rG"], ["Grr", "rGr", "rrG"]])
+def test_the_signal_limits_red_even_if_the_agent_always_chooses_one_phase(plan):
+    signal, lights = Signal([(phase, 42) for phase in plan]), []
+    for now in range(500):
+        if signal.may_change(now):
+            signal.change(0, now)
+        lights.append(signal.lights(now))
+    assert 100 <= Outcome(0.0, 0, [], {"A0": lights}).longest_red_s() <= 120
 
 
 def test_the_error_for_missing_sumo_names_the_extra(monkeypatch, capsys):

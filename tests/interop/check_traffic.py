@@ -18,7 +18,7 @@ def test_max_pressure_beats_the_fixed_plan_and_is_close_to_actuated_signals(tmp_
     assert main(["--minutes", "4", "--json", str(figures), "--svg", str(picture)]) == 0
     ours, fixed, actuated = json.loads(figures.read_text())["mean"].values()
     assert ours["mean delay, s"] <= min(0.6 * fixed["mean delay, s"], 1.25 * actuated["mean delay, s"])
-    assert (ours["arrived"], ours["shortest yellow, s"]) == (240, 3)
+    assert ours["arrived"] == 240
     assert ours["longest red, s"] <= 120
     assert ElementTree.parse(picture).getroot().tag.endswith("svg")
 
@@ -33,7 +33,9 @@ def test_crossings_whose_agent_or_sensors_fail_follow_the_fixed_plan():
     for crossing in ("B1", "C2"):
         assert greens_s(crossing, slice(80, None)) == {42}
     assert greens_s("B2", slice(80, None)) - {42}
-    assert (outcome.arrived, outcome.shortest_yellow_s()) == (240, 3)
+    movements = ["".join(letters) for states in outcome.lights.values() for letters in zip(*states, strict=True)]
+    assert {yellow for letters in movements for yellow in re.findall("[Gg](y*)r", letters)} == {"yyy"}
+    assert outcome.arrived == 240
     assert outcome.longest_red_s() <= 120
 
 

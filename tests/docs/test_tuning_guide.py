@@ -1,0 +1,37 @@
+"""The Optuna example of docs/guides/requests.md, with a trial that kills its worker."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "requests.md"
+IMPORTS = "import asyncio\nfrom agentbus import Agent, Context, Message, Node, rpc\n"
+SCENARIO = """
+async def scenario(sim):
+    class Fragile(Agent):
+        @rpc(Trial, Score)
+        async def train(self, trial: Trial, ctx: Context) -> Score:
+            if trial.x == 7:
+                asyncio.get_running_loop().call_soon(sim.crash, ctx.me)
+            await asyncio.sleep(1)
+            return Score(loss=1)
+
+    workers = {"a", "b", "c"}
+    for name in sorted(workers):
+        await sim.node(name, agents={name: Fragile()})
+    study = optuna.create_study(sampler=optuna.samplers.RandomSampler(1))
+    study.enqueue_trial({"x": 7})
+    await tune(await sim.node("tuner"), study, workers, 40)
+    assert [trial.state.name for trial in study.trials] == ["FAIL"] + ["COMPLETE"] * 39
+    assert len(workers) == 1
+
+Simulation().run(scenario)
+"""
+
+
+def test_a_trial_that_kills_its_workers_moves_only_once():
+    (block,) = [code for code in re.findall(r"```python\n(.*?)```", GUIDE.read_text("utf-8"), re.S) if "optuna" in code]
+    program = IMPORTS + block.replace("Simulation().run(tuning)", SCENARIO)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 0, done.stderr
