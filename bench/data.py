@@ -104,7 +104,9 @@ async def budget(folder: Path) -> None:
             for _ in range(30):
                 group.create_task(work(node))
             for kill in range(1, 11):
-                while len(finished) < 80 * kill:  # noqa: ASYNC110
+                while len(finished) < 80 * kill:
+                    if owner.returncode is not None:
+                        raise RuntimeError(f"the owner has ended with status {owner.returncode}")
                     await asyncio.sleep(0.005)
                 owner.kill()
                 await owner.wait()

@@ -22,11 +22,13 @@ _OUTSIDE = 0.05
 @cache
 def opendp() -> Any:
     """Import OpenDP. Raises `ConfigurationError` if the extra is missing."""
-    try:
-        library = import_module("opendp.prelude")
+    try:  # `opendp.prelude` would import scikit-learn and SciPy too, which takes seconds.
+        for module in ("domains", "metrics", "measurements", "mod"):
+            import_module(f"opendp.{module}")
     except ModuleNotFoundError:
         raise ConfigurationError("opendp is not installed. Run pip install 'agentbus-network[data]'") from None
-    library.enable_features("contrib")
+    library = import_module("opendp")
+    library.mod.enable_features("contrib")
     return library
 
 
@@ -39,10 +41,10 @@ def scales(sizes: Sequence[tuple[int, int]], millionths: int) -> list[float]:
 def with_noise(vectors: Sequence[Sequence[int]], sizes: Sequence[tuple[int, int]], millionths: int) -> list[int]:
     """Add noise to the exact vectors, and join them. See `TableQuery.sizes`."""
     dp = opendp()
-    space = dp.vector_domain(dp.atom_domain(T="i64")), dp.l1_distance(T="i64")
+    space = dp.domains.vector_domain(dp.domains.atom_domain(T="i64")), dp.metrics.l1_distance(T="i64")
     numbers: list[int] = []
     for vector, (_, sensitivity), scale in zip(vectors, sizes, scales(sizes, millionths), strict=True):
-        measurement = dp.m.make_laplace(*space, scale=scale)
+        measurement = dp.measurements.make_laplace(*space, scale=scale)
         if measurement.map(sensitivity) > millionths / MILLION / len(sizes):
             raise RuntimeError("OpenDP reports a larger epsilon than the question has paid for")
         # An overflow would be an error that depends on the rows.

@@ -27,6 +27,8 @@ _GROUPED = {
 }
 """Matches a number with thousands separators, by its decimal mark."""
 _ROUNDED = re.compile(r"\d(?:[.,]\d+)?[eE]\+\d\d")
+_WITH_ZERO = re.compile(r"(-?\d+)[.,]0+")
+"""Matches a whole number that a program has saved with decimals."""
 _INVISIBLE = re.compile(r"[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff]+")
 _SUMMARIES = frozenset(("total", "totals", "subtotal", "grandtotal", "sum", "summe", "average"))
 _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
@@ -83,7 +85,7 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
                 cells[name].append(cell)
                 unknown[name] += cell is None and bool(texts[place])
             if terms.approvers:
-                writer.writerow([cleaned(texts[place]) for place in header])
+                writer.writerow([texts[place].strip() for place in header])
     warnings = [
         f"column {name!r} has unknown categories in {count} of its cells" for name, count in unknown.items() if count
     ]
@@ -92,7 +94,7 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
 
 
 def read_entries(path: str | os.PathLike[str], column: str) -> list[str]:
-    """Return the cells of one column. Raises `BadInput`."""
+    """Return the cells of one column that are not empty. Raises `BadInput`."""
     entries: list[str] = []
     with _opened(path, [column]) as table:
         place = table.place(column)
@@ -103,8 +105,13 @@ def read_entries(path: str | os.PathLike[str], column: str) -> list[str]:
                     f"{table.name}, line {row.line}: {column} is {entry!r}, which a spreadsheet has rounded. Export "
                     "the column again as text"
                 )
-            if entry != table.header[place]:  # joined files repeat their header
+            if entry and entry != table.header[place]:  # joined files repeat their header
                 entries.append(entry)
+    if entries and all(map(_WITH_ZERO.fullmatch, entries)):
+        raise BadInput(f"{path}: {column} has whole numbers with decimals, such as {entries[0]!r}. Export it as text")
+    *others, last = entries or [""]
+    if comparable(last).rstrip(":") in _SUMMARIES and others and not any(map(str.isalpha, others)):
+        raise BadInput(f"{path}: the last {column} is {last!r}, which looks like a summary of other rows. Delete it")
     return entries
 
 
@@ -144,6 +151,8 @@ def _reader(column: NumericColumn | CategoryColumn, mark: str) -> CellReader:
 
     def read(text: str) -> tuple[int | None, str]:
         key = folded(text)
+        if key not in known and (whole := _WITH_ZERO.fullmatch(key)):
+            key = whole[1]
         return known.get(key) or (None, "" if key in NOTHING else text)
 
     return read

@@ -45,7 +45,7 @@ class Blinder:
         work: Runs a function with its arguments in a thread.
     """
 
-    def __init__(self, work: Callable[..., Awaitable[list[bytes]]]) -> None:
+    def __init__(self, work: Callable[..., Awaitable[Any]]) -> None:
         self._sodium = sodium()
         self._secret: bytes = self._sodium.crypto_core_ed25519_scalar_reduce(os.urandom(64))
         self._work = work

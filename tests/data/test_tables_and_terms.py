@@ -71,9 +71,16 @@ def test_the_owner_is_warned_of_cells_that_are_left_out(tmp_path):
     ]
 
 
-def test_a_list_that_a_spreadsheet_has_rounded_is_refused(tmp_path):
-    (tmp_path / "t.csv").write_text("account\n1.23457E+15\n")
-    with pytest.raises(BadInput, match=r"line 2.*rounded"):
+def test_a_numbered_category_may_be_saved_with_decimals(tmp_path):
+    assert read(tmp_path, "id,ward\n1,2.0\n2,1\n", columns={"ward": [1, 2]}).cells == {"ward": [1, 0]}
+
+
+@pytest.mark.parametrize(
+    ("rows", "cause"), [("1.23457E+15", "line 2.*rounded"), ("17.0\n18.0", "with decimals"), ("17\nTotal", "summary")]
+)
+def test_a_list_that_a_spreadsheet_has_changed_is_refused(tmp_path, rows, cause):
+    (tmp_path / "t.csv").write_text(f"account\n{rows}\n")
+    with pytest.raises(BadInput, match=cause):
         read_entries(tmp_path / "t.csv", "account")
 
 

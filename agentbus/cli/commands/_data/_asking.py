@@ -7,6 +7,7 @@ import base64
 import sys
 from argparse import ArgumentParser, Namespace
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -205,7 +206,7 @@ def output_as_json(result: bytes) -> dict[str, str]:
     return {"output": result.decode(errors="backslashreplace"), "base64": base64.b64encode(result).decode()}
 
 
-LS = Subcommand("list the owners with their columns and budgets", lambda parser: _add_asker(parser, 1.0), blocking(_ls))
+LS = Subcommand("list the owners with their columns and budgets", partial(_add_asker, timeout_s=1.0), blocking(_ls))
 ASK = Subcommand("ask for a statistic with differential privacy", _configure_ask, _execute_ask)
 OVERLAP = Subcommand("print the entries that an owner's list has too", _configure_overlap, blocking(_overlap))
 RUN = Subcommand("run a WebAssembly program on an owner's table", _configure_run, blocking(_run))
