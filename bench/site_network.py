@@ -40,6 +40,14 @@ async def until(condition: Callable[[], object], timeout_s: float = PATIENCE_S, 
             await asyncio.sleep(poll_s)
 
 
+class PatientNode(Node):
+    """A node that waits longer for its connection, because many servers may be starting at the same time."""
+
+    async def __aenter__(self) -> Self:
+        await self.start(timeout_s=PATIENCE_S)
+        return self
+
+
 class Uplink:
     """A TCP proxy between a site and the hub."""
 
@@ -157,7 +165,7 @@ class SiteNetwork:
         await self.start("hub")
         if self.secure:
             identity = Identity.load(self.folder / "enroller" / "enroller.id")
-            self.enroller = Node(identity=identity, agents={"enroller": Enroller(self.folder / "enroller")})
+            self.enroller = PatientNode(identity=identity, agents={"enroller": Enroller(self.folder / "enroller")})
             await self._stack.enter_async_context(self.enroller)
 
     async def command(self, *words: object) -> None:
@@ -215,8 +223,8 @@ class SiteNetwork:
     def node(self, place: str, name: str, **options: Any) -> Node:
         """Return a node for that place, which has not been started."""
         if self.secure:
-            return Node(self.url(place), identity=self.identity(name), **options)
-        return Node(self.url(place), realm=self.realm, name=name, **options)
+            return PatientNode(self.url(place), identity=self.identity(name), **options)
+        return PatientNode(self.url(place), realm=self.realm, name=name, **options)
 
     @contextlib.asynccontextmanager
     async def connection(self, place: str) -> AsyncGenerator[NatsTransport]:

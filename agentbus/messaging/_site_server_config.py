@@ -23,6 +23,8 @@ ALONE_S = 86400
 """The default time in seconds for which a site's identities stay valid without the uplink."""
 PINGS = {"ping_interval": "2s", "ping_max": 3}
 """A server drops a silent uplink after about 8 s instead of several minutes, and the site then dials again."""
+_GREETING = "5s"
+"""How long a site waits for the hub's first message. The default of one second is too short for a slow uplink."""
 _RESERVED = (HUB, "api", "ack", "fc", "copy", "event", "snapshot")
 """Other subjects below ``$JS.`` use these tokens."""
 _MAX_NAME = 64
@@ -87,10 +89,10 @@ def leaf_listener(host: str, port: int) -> dict[str, Any]:
     return {"host": host, "port": port, "no_advertise": True}
 
 
-def deny_settings(realm: str) -> dict[str, list[str]]:
-    """Return the settings of a leaf connection that block stored subjects and acknowledgements in both directions."""
+def remote_settings(realm: str) -> dict[str, list[str]]:
+    """Return the settings of a leaf connection to the hub, which denies the same subjects in both directions."""
     denied = uplink_denies(realm)
-    return {"deny_exports": denied, "deny_imports": denied}
+    return {"deny_exports": denied, "deny_imports": denied, "first_info_timeout": _GREETING}
 
 
 def config_text(settings: Mapping[str, Any]) -> str:

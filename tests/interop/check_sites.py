@@ -13,7 +13,6 @@ from functools import partial
 
 import pytest
 
-from agentbus import Node
 from agentbus.cli.commands._site._status import uplink_status
 from agentbus.errors import ConfigurationError, NotConnected, Refused, StorageFailed
 from agentbus.healing import Healer, HealingConfig
@@ -21,7 +20,7 @@ from agentbus.membership import Membership, local
 from agentbus.messaging._site_placement import Placement
 from agentbus.security import Credentials, Identity
 from agentbus.storage import Bucket
-from bench.site_network import SiteNetwork, until
+from bench.site_network import PatientNode, SiteNetwork, until
 from bench.sites import Books, Outage, Sale, outage, sell
 
 DAY_S = 86400
@@ -141,7 +140,7 @@ async def identities_at_a_site(tmp_path):
         await network.linked("north")
         expired = network.identity("sleeper", valid_s=1)
         identity = network.identity("till")
-        async with Node(network.url("north"), identity=identity) as till, network.node("hub", "office") as office:
+        async with PatientNode(network.url("north"), identity=identity) as till, network.node("hub", "office") as office:
             # The node obtains the site's reserve at once, and renews before it touches the reserve.
             await until(lambda: identity.renewals)
             enrolled = Credentials.load(tmp_path / "till.id").enrolled
@@ -167,7 +166,7 @@ async def identities_at_a_site(tmp_path):
             return type(till.transport)(url, **settings)
 
         returning = Identity.load(tmp_path / "sleeper.id", wire=wire)
-        async with Node(network.url("north"), identity=returning):
+        async with PatientNode(network.url("north"), identity=returning):
             assert set(dialled) == {network.url("north")}
             assert returning.credentials.enrolled.expires_s > time.time() + 3 * DAY_S
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import ConfigurationError
-from ...messaging._site_server_config import deny_settings, join_address, split_address
+from ...messaging._site_server_config import join_address, remote_settings, split_address
 from .._credentials import write_secret
 from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
@@ -130,7 +130,7 @@ def _server_files(realm: RealmFolder, name: str, site: SiteRecord, pair: KeyPair
                 "tls": {"ca_file": "tls/ca.pem", "min_version": "1.3", "timeout": 5},
                 "account": account.public,
                 "credentials": f"{link}.creds",
-                **(deny_settings(realm.public.realm) if link != "system" else {}),
+                **remote_settings(realm.public.realm),
             }
         )
     hub_text = ServerFolders(realm.folder / "servers").config(1)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ...messaging._site_placement import HUB
-from ._permissions import ENROL_TYPE, Layout, Permissions, permissions
+from ._permissions import Layout, Permissions, permissions
 
 ACCOUNT_QUERY = "$SYS.REQ.SERVER.PING.ACCOUNTZ"
 """The subject on which a server reports the JWT that it has for an account."""
@@ -89,7 +89,7 @@ def _users_link(realm: str, site: str) -> Permissions:
         ),
         subscribe=(*live, "$SRV.>", f"$JS.{site}.API.STREAM.>"),
         # The subjects of consumers have more tokens than the replies of the API, which a site sends to the hub's nodes.
-        deaf=(f"{realm}.in.*.own.{HUB}.*.*.*.>", f"{realm}.any.{ENROL_TYPE}", f"{realm}.all.{ENROL_TYPE}"),
+        deaf=(f"{realm}.in.*.own.{HUB}.*.*.*.>",),
     )
 
 

@@ -23,9 +23,9 @@ from agentbus.messaging._site_placement import HUB, Placement
 from agentbus.messaging._site_server_config import (
     PINGS,
     config_text,
-    deny_settings,
     join_address,
     leaf_listener,
+    remote_settings,
     server_name,
     site_limits,
     split_address,
@@ -87,7 +87,7 @@ class PlainSiteFolder:
     def write_site(self, name: str, options: Mapping[str, Any]) -> None:
         """Write a site's configuration, and register the site. Raises `ConfigurationError`."""
         url = f"nats://{_USER}:{self._password}@{options['hub'] or self.uplink}"
-        leaves = {"remotes": [{"url": url, **deny_settings(self.realm)}]}
+        leaves = {"remotes": [{"url": url, **remote_settings(self.realm)}]}
         config = _config(name, options["listen"], options["port"], leaves)
         _write(self.folder / "sites" / name / "server.conf", config)
         self.sites[name] = dict(options)
