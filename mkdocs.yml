@@ -112,6 +112,7 @@ nav:
       - guides/monitoring.md
       - guides/dashboard.md
       - guides/operating-a-realm.md
+      - guides/sites.md
       - upgrading.md
       - SECURITY.md
       - benchmarks.md

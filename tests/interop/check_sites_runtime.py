@@ -1,0 +1,207 @@
+"""Durable events, buckets and leases at a site whose uplink fails, and on leaf nodes that are set up wrongly."""
+
+import asyncio
+import contextlib
+import shutil
+import subprocess
+from dataclasses import replace
+
+import pytest
+from structlog.testing import capture_logs
+
+from agentbus import Agent, Context, Node, rpc
+from agentbus.errors import AgentBusError, NoResponders, StorageFailed
+from agentbus.messaging._durable_streams import content_spec
+from agentbus.messaging._site_placement import Placement
+from agentbus.messaging._site_setup import set_up_streams
+from agentbus.messaging._site_streams import content_pair
+from agentbus.storage import Bucket
+from agentbus.storage.leases._leader_election import open_election_bucket
+from agentbus.testing._nats_cluster import free_ports
+from agentbus.transport import StreamLimits
+from agentbus.transports.embedded._guardian_launcher import find_server
+from bench.site_network import SiteNetwork, until
+from tests.messaging.test_sites import Note, Reader, Writer, copying
+
+
+class Desk(Agent):
+    @rpc(Note, Note)
+    async def chat(self, note: Note, ctx: Context) -> Note:
+        async with ctx.session(note.text):
+            return note
+
+
+class Seats(Agent):
+    @rpc(Note, Note, key=lambda note: note.text, key_scope="realm")
+    async def book(self, note: Note, ctx: Context) -> Note:
+        return note
+
+
+def said(logs, words):
+    return [line for line in logs if words in line["event"]]
+
+
+@contextlib.contextmanager
+def leaf_pair(folder, hub_domain, leaf_jetstream):
+    """Run a hub and a leaf node that `agentbus site` has not configured. Yield their URLs and the hub's process."""
+    hub, leaf, uplink = free_ports(3)
+    configs = {
+        hub: f'leafnodes {{ listen: "127.0.0.1:{uplink}" }}\njetstream {{ store_dir: hub, domain: {hub_domain} }}',
+        leaf: f'leafnodes {{ remotes: [{{ url: "nats://127.0.0.1:{uplink}" }}] }}\n{leaf_jetstream}',
+    }
+    with contextlib.ExitStack() as stack:
+        processes = []
+        for port, config in configs.items():
+            (folder / f"{port}.conf").write_text(f'listen: "127.0.0.1:{port}"\n{config}\n')
+            command = [find_server(), "-c", f"{port}.conf"]
+            processes.append(stack.enter_context(subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL)))
+            stack.callback(processes[-1].kill)
+        yield f"nats://127.0.0.1:{hub}", f"nats://127.0.0.1:{leaf}", processes[0]
+
+
+async def answers(node, agent):
+    try:
+        await node.request(Note(text="anna"), Note, to=agent)
+    except AgentBusError:
+        return False
+    return True
+
+
+async def test_an_offline_site_keeps_its_own_storage_and_errors_name_the_uplink(tmp_path):
+    async with (
+        copying(tmp_path) as network,
+        network.node("hub", "office", agents={"help": Desk()}) as office,
+        network.node("north", "till", agents=[Desk(), Seats()]) as till,
+    ):
+        seats = await Bucket.open(till.transport, "seats", realm="default", timeout_s=2)
+        await till.request(Note(text="a1"), Note, to="seats")
+        await till.request(Note(text="anna"), Note, to="desk")
+        await (await open_election_bucket(till)).put("run", b"1")
+        assert await (await open_election_bucket(office)).get("run") is not None
+        network.uplinks["north"].cut()
+        await network.linked("north", up=False)
+
+        await till.request(Note(text="anna"), Note, to="desk")
+        await (await Bucket.open(till.transport, "till", realm="default", site=till.site)).put("cash", b"5")
+        with pytest.raises(StorageFailed, match="'north' needs the uplink"):
+            await seats.put("a1", b"Ada")
+        with pytest.raises(AgentBusError, match="'north' needs the uplink"):
+            await till.request(Note(text="a1"), Note, to="seats")
+        for node, agent in ((till, "help"), (office, "desk")):
+            with pytest.raises(NoResponders, match=f"site '{node.site}', an uplink"):
+                await node.request(Note(text="anna"), Note, to=agent)
+
+
+async def test_an_outbox_that_overflows_offline_counts_the_lost_events_for_a_node_that_starts_later(tmp_path):
+    limits = StreamLimits(max_messages=10, shrink=True)
+    async with copying(tmp_path) as network:
+        async with network.node("north", "first", durable=limits) as first:
+            for _ in range(5):
+                stored = await first.publish(Note(text="copied"), durable=True)
+
+            async def noted():
+                position = await first.transport.last(first.streams.seen, "default.seen.first.copied")
+                return position is not None and str(stored.sequence).encode() in position.body
+
+            await first.streams.ensure_seen()
+            await until(noted)
+        network.uplinks["north"].cut()
+        await network.linked("north", up=False)
+        with capture_logs() as logs:
+            async with network.node("north", "second", durable=limits) as second:
+                for _ in range(30):
+                    await second.publish(Note(text="waiting"), durable=True)
+                await until(lambda: second.statistics().lost >= 20)
+                assert second.statistics().lost == 20
+    assert sum(line["lost"] for line in said(logs, "the outbox dropped")) == 20
+
+
+async def test_an_event_waits_for_its_content_without_using_an_attempt(tmp_path):
+    heard = []
+    async with (
+        copying(tmp_path) as network,
+        network.node("hub", "office", agents=[Reader(heard)]) as office,
+        network.node("north", "till") as till,
+    ):
+        _, content = content_pair("default", Placement("hub"), content_spec("default", StreamLimits()))
+        await office.transport.ensure_stream(replace(content, exact=True))  # The site's content is not copied.
+        await till.publish(Note(text="scan", data=bytes(2_000_000)), durable=True)
+        await till.publish(Note(text="small"), durable=True)
+        await until(lambda: heard)
+        assert heard == [("office", "small", 0, 1)]
+        await set_up_streams(office.transport, "default", Placement("hub", sites=("north",)))
+        await until(lambda: len(heard) == 2)
+        assert heard[1] == ("office", "scan", 2_000_000, 1)
+        assert await office.dead_letters.ls() == []
+
+
+async def test_the_hub_receives_the_events_of_a_site_that_starts_offline_with_an_empty_disk(tmp_path):
+    heard = []
+    async with copying(tmp_path) as network, network.node("hub", "office", agents=[Reader(heard)]):
+        async with network.node("north", "till") as till:
+            await till.publish(Note(text="before"), durable=True)
+            await until(lambda: heard)
+        network.kill("north")
+        network.uplinks["north"].cut()
+        (store,) = [path for path in network.home("north").iterdir() if path.is_dir()]
+        shutil.rmtree(store)
+        await network.start("north")
+        async with network.node("north", "till") as till:
+            await till.publish(Note(text="after"), durable=True)
+        network.uplinks["north"].restore()
+        await until(lambda: len(heard) == 2)
+    assert [each[1] for each in heard] == ["before", "after"]
+
+
+async def test_two_logs_are_reported_and_an_existing_log_keeps_its_events_when_it_gets_an_outbox(tmp_path):
+    heard = []
+    with leaf_pair(tmp_path, "hub", "jetstream { store_dir: leaf, domain: north }") as (hub, leaf, _):
+        with capture_logs() as logs:
+            async with Node(hub, name="office", agents=[Reader(heard), Desk()]) as office, Node(leaf) as till:
+                await office.publish(Note(text="old"), durable=True)
+                await until(lambda: answers(till, "desk"))
+                for _ in range(2):
+                    await Bucket.open(till.transport, "seats", realm="default")
+                await till.streams.ensure()
+                await until(lambda: said(logs, "a leaf node and its hub"))
+        assert "agentbus site" in said(logs, "a leaf node and its hub")[0]["remedy"]
+        assert [line["bucket"] for line in said(logs, "other sites do not see")] == ["seats"]
+
+        async with Node(hub, name="office", agents=[Reader(heard)]) as office:
+            await set_up_streams(office.transport, "default", Placement("hub"))
+            await office.publish(Note(text="new"), durable=True)
+            await until(lambda: len(heard) >= 2)
+            assert (await office.transport.stream_state(office.streams.log)).messages == 2
+    assert [each[1] for each in heard] == ["old", "new"]
+
+
+async def test_a_leaf_node_without_jetstream_blames_its_uplink(tmp_path):
+    with leaf_pair(tmp_path, "office", 'default_js_domain: { "$G": office }') as (_, leaf, hub_process):
+        async with Node(leaf, agents=[Desk()]) as shop:
+            await until(lambda: answers(shop, "desk"))
+            hub_process.kill()
+            for outcome in await asyncio.gather(
+                shop.request(Note(text="anna"), Note, to="desk"),
+                shop.publish(Note(text="sale"), durable=True),
+                return_exceptions=True,
+            ):
+                assert "leaf node, check its uplink" in str(outcome)
+
+
+async def test_a_site_with_identities_has_large_events_turns_sessions_locks_and_returned_letters(tmp_path):
+    heard, turns, broken = [], [], ["till"]
+    async with (
+        SiteNetwork(tmp_path, secure=True) as network,
+        network.node("north", "till", agents=[Reader(heard, broken), Writer(turns), Desk(), Seats()]) as till,
+        Node(network.url("north"), identity=network.identity("admin", role="operator")) as admin,
+    ):
+        async with till.stream(Writer.write, Note(text="turn"), to="writer") as reply:
+            assert [note.text async for note in reply] == ["turn"]
+        for agent in ("desk", "seats"):
+            await till.request(Note(text="anna"), Note, to=agent)
+        await till.publish(Note(text="scan", data=bytes(2_000_000)), durable=True)
+        await until(admin.dead_letters.ls)
+        broken.clear()
+        await admin.dead_letters.retry((await admin.dead_letters.ls())[0].number)
+        await until(lambda: heard)
+    assert heard == [("till", "scan", 2_000_000, 1)]
