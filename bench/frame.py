@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from operator import sub, truediv
 from statistics import median
 from typing import Literal
 
@@ -191,7 +190,8 @@ def judge(comparison: Comparison, outcome: Outcome) -> Row:
     other = _values(outcome, comparison.theirs, comparison.measure) if comparison.theirs else []
     if not mine or (comparison.theirs and len(other) != len(mine)):
         return Row(comparison=comparison, verdict="failed", why="no rounds")
-    ratio = Spread.of(list(map(sub if comparison.difference else truediv, mine, other))) if other else None
+    pairs = list(zip(mine, other, strict=False))
+    ratio = Spread.of([a - b if comparison.difference else a / b for a, b in pairs]) if pairs else None
     lost = {side: int(sum(_values(outcome, side, "lost"))) for side in (comparison.ours, comparison.theirs) if side}
     judged = ratio.median if ratio else median(mine)
     return Row(

@@ -8,7 +8,7 @@ from typing import Protocol
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..transports._interface import Job, JobView, Opened, Repeated
 from ._replay_claim_store import ClaimStore, PendingDelivery, page_of
-from ._replay_claims import ClaimVerdict
+from ._replay_claims import FIRST, ClaimVerdict
 
 
 class ClaimCounters(Protocol):
@@ -59,7 +59,7 @@ class ClaimedJob(JobView):
         then, self._then = self._then, None  # The callback's owner will refer to this job, which would form a cycle.
         assert then is not None
         job, counters = self._job, self._counters
-        if verdict is ClaimVerdict.FIRST:
+        if verdict is FIRST:
             then(self, None)
         elif verdict is ClaimVerdict.AGAIN:
             counters.again += 1

@@ -37,7 +37,17 @@ from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 from ._replay_claim_store import ClaimStore
 from ._replay_protection import CAPACITY, ReplayDetector
 from ._shared_signatures import MAX_LEAVES, ROOT_DOMAIN, RootVerifier, merkle_tree
-from ._signed_frame_format import DOMAIN, OVERHEAD, Header, frame_hash, packed, packed_proof, parsed, signable
+from ._signed_frame_format import (
+    DOMAIN,
+    OVERHEAD,
+    Header,
+    frame_hash,
+    new_tuple,
+    packed,
+    packed_proof,
+    parsed,
+    signable,
+)
 
 KNOWN = 4096
 """The number of verified enrolments in the cache."""
@@ -394,15 +404,25 @@ class Guard:
             counters.skipped += heard.skipped
             counters.late += heard.late
             _, skipped, late = heard
-        who = (header.source, header.epoch, header.number)
-        signer = (enrolment.key, known.speaks_as, header.issued_us, enrolment.role)
+        source, epoch, number, issued_us = header[:4]
+        unheard = None
         if ignored:
-            stream = (enrolment.key, header.epoch, header.source, subject)
-            return sealed[start:], Opened(
-                *who, skipped, late, *signer, self._isolated.since(stream, header.number, header.issued_us)
-            )
-        counters.opened += 1
-        return sealed[start:], Opened(*who, skipped, late, *signer)
+            unheard = self._isolated.since((enrolment.key, epoch, source, subject), number, issued_us)
+        else:
+            counters.opened += 1
+        facts = (
+            source,
+            epoch,
+            number,
+            skipped,
+            late,
+            enrolment.key,
+            known.speaks_as,
+            issued_us,
+            enrolment.role,
+            unheard,
+        )
+        return sealed[start:], new_tuple(Opened, facts)
 
     def _genuine(self, sealed: bytes, start: int, proof: bytes, key: bytes, subject: str, reply: str) -> bool:
         """Return whether `key` has signed a frame whose body begins at `start`, alone or together with others."""

@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from struct import Struct, error
 
 from ..errors import StorageFailed
-from ._replay_claims import Claims, ClaimVerdict, SharedClaims
+from ._replay_claims import FIRST, Claims, ClaimVerdict, SharedClaims
 
 PAGES = 128
 """The number of pages for each key and consumer. It must be a power of two, at most 256."""
@@ -90,7 +90,8 @@ class Page:
         found = self._streams[stream]
         self._streams.move_to_end(stream)
         newer = issued_us > found.newest_us
-        found.newest_us = max(found.newest_us, issued_us)
+        if newer:
+            found.newest_us = issued_us
         return newer
 
     def complete(self, stream: bytes, number: int, place: int) -> None:
@@ -175,7 +176,7 @@ class SharedPage:
             return ClaimVerdict.FORGOTTEN  # A refused event must not use space on the page.
         shared = self._shared(stream)
         found = shared.look(number, place)
-        if found is ClaimVerdict.FIRST:
+        if found is FIRST:
             if forgotten:
                 return ClaimVerdict.FORGOTTEN
             shared.take(number, place)

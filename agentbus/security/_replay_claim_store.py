@@ -150,7 +150,8 @@ class ClaimStore:
         if line is None:
             line = self._lines[consumer] = _ConsumerBacklog()
         line.deliveries.append(delivery)
-        self._go_on(consumer, line)
+        if len(line.deliveries) == 1 or line.task is None:
+            self._go_on(consumer, line)
 
     def complete(self, consumer: str, page: str, stream: bytes, number: int, place: int) -> None:
         """Record that a claimed event has been handled."""

@@ -49,6 +49,10 @@ class ClaimVerdict(Enum):
     FORGOTTEN = "it was issued before the oldest remembered stream of its sender"
 
 
+FIRST = ClaimVerdict.FIRST
+"""The usual verdict. Looking up a member of an enum costs as much as a function call in Python 3.11."""
+
+
 class Claims:
     """One node's claims on the events of one stream, at one consumer.
 
@@ -74,7 +78,7 @@ class Claims:
                 return ClaimVerdict.OLD
             if not window.missing >> back & 1:
                 return ClaimVerdict.DONE
-        return ClaimVerdict.FULL if len(self.open) >= MAX_OPEN else ClaimVerdict.FIRST
+        return ClaimVerdict.FULL if len(self.open) >= MAX_OPEN else FIRST
 
     def claim(self, number: int, place: int) -> ClaimVerdict:
         """Return the verdict on a delivery. The first delivery of a number claims its place."""
@@ -97,7 +101,9 @@ class Claims:
         """Close the claim of a handled event, so that its number counts as completed."""
         if self.open.get(number) == place:
             del self.open[number]
-            self._came(number)
+            window = self._window
+            if window is None or window.missing or number > window.highest:  # It may be another node's claim.
+                self._came(number)
 
     def _came(self, number: int) -> None:
         if self._window is None:

@@ -27,10 +27,11 @@ fixed offsets allow only one interpretation.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import sha256
 from struct import Struct, error
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .._subjects import check_name
 from ..errors import SubjectError, Unauthorized
@@ -49,6 +50,8 @@ MAX_PROOF = 6
 """The maximum number of hashes in a proof."""
 OVERHEAD = _START + MAX_SOURCE + MAX_ENROLMENT + 1 + MAX_PROOF * HASH_BYTES
 """The maximum number of bytes that signing adds to a frame."""
+new_tuple: Callable[[type, tuple[object, ...]], Any] = vars(tuple)["__new__"]
+"""Creates a named tuple from all its fields, in half the time that its constructor takes."""
 
 
 class Header(NamedTuple):
@@ -93,7 +96,7 @@ def parsed(sealed: bytes) -> tuple[Header, int]:
         raise Unauthorized(f"not a signed frame: {len(sealed)} bytes")
     flags, issued_us, expires_us, epoch, number, names, enrolled = _NUMBERS.unpack_from(sealed, SIGNATURE)
     middle = _START + names
-    end = middle + enrolled
+    end: int = middle + enrolled
     if flags not in _VALID_FLAGS or number == 0 or len(sealed) < end or enrolled > MAX_ENROLMENT:
         raise Unauthorized("not a signed frame: its header is not valid")
     source = _name(sealed[_START:middle])
@@ -105,7 +108,8 @@ def parsed(sealed: bytes) -> tuple[Header, int]:
         if not 0 < hashes <= MAX_PROOF or len(sealed) < start:
             raise Unauthorized("not a signed frame: the proof of its shared signature is not valid")
         proof = sealed[end + 1 : start]
-    return Header(source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end], proof), start
+    fields = (source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end], proof)
+    return new_tuple(Header, fields), start
 
 
 @lru_cache(maxsize=1024)  # Every frame of a sender repeats its name.
