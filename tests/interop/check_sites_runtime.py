@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from structlog.testing import capture_logs
 
+import agentbus.conversations.sessions  # noqa: F401 - on a busy machine, the import would outlast a request
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import AgentBusError, NoResponders, StorageFailed
 from agentbus.messaging._durable_streams import content_spec
