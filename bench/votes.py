@@ -150,9 +150,9 @@ def histories_of_twins(seed: int) -> list[list[tuple[int, int]]]:
             for side in (0, 1):
                 sim.link(name, f"side{side}", delay_s=(0.001, 0.05))
         await asyncio.gather(*tasks)
-        await sim.sleep(5)
+        await sim.sleep(2.5)
         sim.link("side0", "side1")  # Each voter can now read from both clerks.
-        await sim.sleep(5)
+        await sim.sleep(2.5)
 
     Simulation(seed=seed).run(scenario)
     return [voter.history for voter in voters]
@@ -202,7 +202,9 @@ def main() -> int:
 
     def show(what: str, measured: str, reference: str, required: str, ok: bool) -> None:
         met.append(ok)
-        print(f"{what}: {measured} (reference: {reference}; required: {required}) {'ok' if ok else 'MISSED'}")
+        print(
+            f"{what}: {measured} (reference: {reference}; required: {required}) {'ok' if ok else 'MISSED'}", flush=True
+        )
 
     for case, delay in zip(
         ("four witnesses", "one of four hangs"), asyncio.run(delays_ms(arguments.rounds)), strict=True

@@ -30,6 +30,8 @@ from ._signed_checkpoints import MAX_NOTE
 
 SYNCS = 8
 """The number of files that are synced in parallel if `syncfs` cannot be used."""
+FEW = 3
+"""The number of files that a checkpoint with few new records has at most. They are synced without `syncfs`."""
 SEGMENT = 64 << 20
 """The size in bytes after which a new journal segment starts."""
 MAX_SEGMENT = 1 << 31
@@ -70,12 +72,14 @@ class LogDirectory:
         self._journal = threading.Lock()
         self._pool = ThreadPoolExecutor(SYNCS, thread_name_prefix="ledger-sync")
         self._unsettled: list[Path] = []  # The files written since the last `settle`.
+        self._linked: set[Path] = set()  # The folders whose entries in their parents have been synced.
         self._folder: int | None = None  # The open root folder. `syncfs` reports write errors since it was opened.
         self._sync_at_once = None
 
     def open(self) -> None:
         """Lock the folder for this process. Raises `LedgerInvalid` if another process has locked it."""
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._linked.clear()
         self.turn_journal()  # An earlier run may have ended without `close`, so its segment is read again.
         if self._lock is not None:
             return
@@ -140,7 +144,8 @@ class LogDirectory:
             unsettled, self._unsettled = self._unsettled, []
             if not unsettled or not self._sync:
                 return
-            if self._sync_at_once is not None and self._folder is not None:
+            # `syncfs` also waits for the writes of other programs, which would delay a small checkpoint.
+            if len(unsettled) > FEW and self._sync_at_once is not None and self._folder is not None:
                 self._sync_at_once(self._folder)
             else:
                 list(self._pool.map(sync_path, unsettled))
@@ -157,14 +162,20 @@ class LogDirectory:
         path, content = file
         target = self.root / path
         if target.parent not in made:
+            if not target.parent.is_dir():  # It may have been removed since it was synced.
+                self._linked.difference_update(target.parents)
             target.parent.mkdir(parents=True, exist_ok=True)
             made.add(target.parent)
         replace_file(target, content, sync=sync, temporary=f"{target}{TEMPORARY}")
 
     def _sync_folders(self, folders: set[Path]) -> None:
+        """Sync folders, and the parents of those folders whose own entries may not be durable yet."""
         if self._sync:
-            for each in {above for folder in folders for above in (folder, *folder.parents) if self._holds(above)}:
+            chain = {above for folder in folders for above in (folder, *folder.parents) if self._holds(above)}
+            new = chain - self._linked - {self.root}
+            for each in folders | {folder.parent for folder in new}:
                 sync_path(each)
+            self._linked.update(new)
 
     def _holds(self, folder: Path) -> bool:
         return folder == self.root or self.root in folder.parents
@@ -178,6 +189,7 @@ class LogDirectory:
                 if target.parent.suffix == ".p":
                     with suppress(OSError):
                         target.parent.rmdir()
+                        self._linked.discard(target.parent)
 
     def paths(self) -> list[str]:
         """Return the sorted paths of all files below the folder, except the lock file."""

@@ -97,6 +97,8 @@ class BallotBox:
 
     async def cast(self, proposal_id: str, vote: SignedVote) -> None:
         """Store a vote. Repeating a vote does nothing. Raises `Refused`, `Unauthorized` or `StorageFailed`."""
+        if await self._log.has_vote(proposal_id, vote):
+            return
         found = self.find(proposal_id)
         name = found.ballot.check_vote(self._log.sequence.charter, vote)
         for first in found.stored.votes:
@@ -107,6 +109,9 @@ class BallotBox:
                 return
         vote.DiscardUnknownFields()
         stored = ProposalWithVotes(proposal=found.stored.proposal, votes=[*found.stored.votes, vote])
+        if found.ballot.outcome(self._log.sequence.charter, stored.votes):
+            await self._count(OpenProposal(found.ballot, stored))  # The decision stores the deciding vote.
+            return
         await self._write(proposal_id, stored)
         found.stored = stored
         self._voted[proposal_id] = None

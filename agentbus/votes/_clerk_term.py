@@ -98,10 +98,8 @@ class ClerkTerm:
     async def _make(self, change: Callable[[], Awaitable[None]], done: asyncio.Future[AgentBusError | None]) -> None:
         try:
             await change()
-        except (Refused, Unauthorized) as error:
+        except (Refused, Unauthorized, StorageFull, PayloadTooLarge) as error:  # The state has not changed.
             done.set_result(error)
-        except (StorageFull, PayloadTooLarge) as error:  # Nothing was written.
-            done.set_result(Refused(f"the clerk has no room for this request: {error}"))
         else:
             done.set_result(None)
 
@@ -129,6 +127,10 @@ class ClerkTerm:
                     return ClerkReply(proposals=[self._box.find(request.show).stored])
                 case _:
                     raise Refused("the clerk does not know this request. Upgrade the clerk.")
+        except (StorageFull, PayloadTooLarge) as error:
+            text = f"the clerk has no room for this request: {error}"
+            # A voter keeps sending its vote until there is room.
+            return ClerkReply(refused=True, reason=text) if action == "propose" else ClerkReply(unavailable=text)
         except Refused as error:
             return ClerkReply(refused=True, reason=str(error))
         except Unauthorized as error:

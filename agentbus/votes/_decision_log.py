@@ -15,7 +15,7 @@ from ..ledger._codec import write_record
 from ..ledger._cosignatures import CosignatureCollector
 from ..ledger._log_store import ATTACHED, attachment_path
 from ._charter import Charter
-from ._codec import RECORD_TYPE, ClerkChanged, DecisionProof, ProposalWithVotes
+from ._codec import RECORD_TYPE, ClerkChanged, DecisionProof, ProposalWithVotes, SignedVote
 from ._decisions import DecisionSequence, attachment_digest
 
 CONFIG = LedgerConfig()
@@ -134,6 +134,11 @@ class DecisionLog:
             checkpoint=bytes(note),
             attachment=await self._attachment(number),
         )
+
+    async def has_vote(self, proposal_id: str, vote: SignedVote) -> bool:
+        """Return whether this vote was logged with the proposal."""
+        number = self.sequence.numbers.get(proposal_id)
+        return number is not None and vote in ProposalWithVotes.FromString(await self._attachment(number)).votes
 
     async def _attachment(self, number: int) -> bytes:
         digest = attachment_digest(self._records[number])

@@ -137,6 +137,11 @@ async def test_only_the_first_timely_vote_of_a_member_counts(sim):
     await submit(hall, proposed)  # Submitting it again does not erase the no votes.
     with pytest.raises(Refused, match="too late"):
         await cast(hall, proposed, "west")
+    alone = await submit(hall, ballot(Undo(version=1)))
+    for _ in range(2):  # A vote that has counted is not late if its sender repeats it.
+        await cast(hall, alone, "east")
+    with pytest.raises(Refused, match="accepted as decision 0"):
+        await cast(hall, alone, "west")
     short = await submit(hall, ballot(Undo(), hall.port.bus.clock_us() + 5_000_000))
     await sim.sleep(6)
     with pytest.raises(Refused, match="deadline"):
