@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 from agentbus._shared_listeners import SharedListeners
 from agentbus._subjects import worker_number
 from agentbus.agents._agent import Agent
-from agentbus.agents._behavior_specs import RpcSpec
 from agentbus.errors import AgentBusError, Closed, ConfigurationError
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
@@ -95,7 +94,7 @@ def _warn_of_keys(node: Node) -> None:
     """Workers start at the same moment, so they can miss one another in the usual check of ``key_scope``."""
     for name, cell in node.cells.items():
         for spec in cell.behaviors.rpc:
-            if isinstance(spec, RpcSpec) and spec.key is not None and spec.key_scope is None:
+            if spec.key is not None and spec.key_scope is None:
                 text = 'key= holds only within each worker. Write key_scope="realm", or key_scope="node" to accept that'
                 node.log.warning(text, agent=name, behavior=spec.name)
 
