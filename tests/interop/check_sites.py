@@ -117,7 +117,8 @@ async def a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk(tmp_
         network.uplinks["north"].cut()
         await network.start("north")
         async with network.node("north", "till", agents=[Books(site)]) as till:
-            await sell(till, "first", 3)
+            await sell(till, "first", 2)
+            await till.publish(Sale(key="x" * 8_000_000), durable=True, timeout_s=60)  # It needs flow control.
             await until(lambda: len(site) == 3)
         network.uplinks["north"].restore()
         await until(lambda: len(hub) == 3)
