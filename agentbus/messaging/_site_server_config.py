@@ -89,7 +89,7 @@ def leaf_listener(host: str, port: int) -> dict[str, Any]:
     return {"host": host, "port": port, "no_advertise": True}
 
 
-def remote_settings(realm: str) -> dict[str, list[str]]:
+def remote_settings(realm: str) -> dict[str, Any]:
     """Return the settings of a leaf connection to the hub, which denies the same subjects in both directions."""
     denied = uplink_denies(realm)
     return {"deny_exports": denied, "deny_imports": denied, "first_info_timeout": _GREETING}
