@@ -141,7 +141,10 @@ async def identities_at_a_site(tmp_path):
         await network.linked("north")
         expired = network.identity("sleeper", valid_s=1)
         identity = network.identity("till")
-        async with PatientNode(network.url("north"), identity=identity) as till, network.node("hub", "office") as office:
+        async with (
+            PatientNode(network.url("north"), identity=identity) as till,
+            network.node("hub", "office") as office,
+        ):
             # The node obtains the site's reserve at once, and renews before it touches the reserve.
             await until(lambda: identity.renewals)
             enrolled = Credentials.load(tmp_path / "till.id").enrolled

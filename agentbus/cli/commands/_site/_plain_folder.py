@@ -80,7 +80,7 @@ class PlainSiteFolder:
         leaves = {**leaf_listener(*split_address(uplink)), "authorization": {"user": _USER, "password": password}}
         _write(folder / HUB / "server.conf", _config(HUB, listen, port, leaves))
         url = f"nats://{join_address(_ANY_HOST.get(listen, listen), port)}"
-        state = {"realm": realm, "uplink": uplink, "url": url, "password": password, "sites": {}}
+        state: dict[str, Any] = {"realm": realm, "uplink": uplink, "url": url, "password": password, "sites": {}}
         _write(folder / STATE, json.dumps(state, indent=1) + "\n")
         return cls(folder)
 
