@@ -238,8 +238,8 @@ def test_its_end_is_not_slept_over(monkeypatch: pytest.MonkeyPatch) -> None:
         async def take(*_: Any, **__: Any) -> None:
             pass
 
-        held = SimpleNamespace(enrolled=enrolled, realm=SimpleNamespace(realm="plant"))
-        holder = SimpleNamespace(credentials=held, found=lambda: None, come_back=come_back, take=take)
+        held = SimpleNamespace(enrolled=enrolled, realm=SimpleNamespace(realm="plant", sites={}))
+        holder = SimpleNamespace(credentials=held, site="", found=lambda: None, come_back=come_back, take=take)
         renewal = Renewal(cast("Any", holder), RenewalConfig(), clock)
         await renewal._renew(cast("Any", None))  # pyright: ignore[reportPrivateUsage]
 
