@@ -28,12 +28,12 @@ from .._subjects import check_name
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, SubjectError, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Transport
-from ._claimed_job import ClaimedJob
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
 from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, NodeAttester, verified_enrolment
 from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
+from ._pending_claim import PendingClaim
 from ._replay_claim_store import ClaimStore
 from ._replay_protection import CAPACITY, ReplayDetector
 from ._shared_signatures import MAX_LEAVES, ROOT_DOMAIN, RootVerifier, merkle_tree
@@ -506,7 +506,7 @@ class Guard:
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
         """See `FrameGuard.claim`."""
         assert self._positions is not None
-        ClaimedJob(self._positions, self.counters, consumer, opened, job, then).claim(opened.issued_us)
+        PendingClaim(self._positions, self.counters, consumer, opened, job, then).claim(opened.issued_us)
 
 
 def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:

@@ -30,7 +30,7 @@ from typing import NamedTuple
 
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
-from ..transports._interface import Job, StoredMessage, Transport
+from ..transports._interface import Job, JobView, StoredMessage, Transport
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
 from ._replay_claims import ClaimVerdict
 
@@ -289,3 +289,21 @@ def page_of(key: bytes, epoch: int, source: str, subject: str) -> tuple[str, byt
     """Return a stream's page, as a subject token, and the stream's name on that page. Two keys never share a page."""
     stream = sha256(b"\0".join((key, b"%d" % epoch, source.encode(), subject.encode()))).digest()
     return f"{sha256(key).hexdigest()[:32]}{stream[-1] % PAGES:02x}", stream[:NAME_BYTES]
+
+
+class ClaimedJob(JobView):
+    """A delivery that calls `done` when it is acknowledged or discarded."""
+
+    __slots__ = ("_done",)
+
+    def __init__(self, job: Job, done: Callable[[], None]) -> None:
+        self._job = job
+        self._done = done
+
+    def ack(self) -> None:
+        self._job.ack()
+        self._done()
+
+    def discard(self) -> None:
+        self._job.discard()
+        self._done()

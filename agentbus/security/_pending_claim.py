@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
-from ..transports._interface import Job, JobView, Opened, Repeated
-from ._replay_claim_store import ClaimStore, PendingDelivery, page_of
+from ..transports._interface import Job, Opened, Repeated
+from ._replay_claim_store import ClaimedJob, ClaimStore, PendingDelivery, page_of
 from ._replay_claims import FIRST, ClaimVerdict
 
 
@@ -19,8 +19,8 @@ class ClaimCounters(Protocol):
     forgotten: int
 
 
-class ClaimedJob(JobView):
-    """A delivery that completes its claim when it is acknowledged or discarded.
+class PendingClaim:
+    """The claim of one delivery, which is completed when the delivery is acknowledged or discarded.
 
     Hundreds of deliveries wait for their claims at once. This object is therefore also the callback for the verdict,
     because closures would give the garbage collector several more objects to scan for each delivery.
@@ -29,7 +29,7 @@ class ClaimedJob(JobView):
         consumer, opened, job, then: See `FrameGuard.claim`.
     """
 
-    __slots__ = ("_consumer", "_counters", "_number", "_page", "_source", "_store", "_stream", "_then")
+    __slots__ = ("_consumer", "_counters", "_job", "_number", "_page", "_source", "_store", "_stream", "_then")
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class ClaimedJob(JobView):
 
     def __call__(self, verdict: ClaimVerdict | AgentBusError) -> None:
         """Pass the verdict to the callback."""
-        then, self._then = self._then, None  # The callback's owner will refer to this job, which would form a cycle.
+        then, self._then = self._then, None  # The callback's owner will refer to this object, which would form a cycle.
         assert then is not None
         job, counters = self._job, self._counters
         if verdict is FIRST:
-            then(self, None)
+            then(ClaimedJob(job, self._complete), None)
         elif verdict is ClaimVerdict.AGAIN:
             counters.again += 1
-            then(self, None)
+            then(ClaimedJob(job, self._complete), None)
         elif isinstance(verdict, AgentBusError):
             then(job, verdict)
         elif verdict is ClaimVerdict.FULL:
@@ -76,10 +76,5 @@ class ClaimedJob(JobView):
             refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
             then(job, refusal(f"a durable frame of {self._source!r} on {job.subject!r}: {verdict.value}"))
 
-    def ack(self) -> None:
-        self._job.ack()
-        self._store.complete(self._consumer, self._page, self._stream, self._number, self._job.sequence)
-
-    def discard(self) -> None:
-        self._job.discard()
+    def _complete(self) -> None:
         self._store.complete(self._consumer, self._page, self._stream, self._number, self._job.sequence)
