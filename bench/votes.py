@@ -11,9 +11,11 @@ import statistics
 import sys
 import tempfile
 import time
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from hashlib import sha256
+from multiprocessing import get_context
 from pathlib import Path
 
 from agentbus import Agent, Context, Message, Node, on_start, rpc
@@ -211,7 +213,9 @@ def main() -> int:
     ):
         what = f"from the deciding vote to @enacts, {case}"
         show(what, f"median {delay:.0f} ms", "90 ms for the cosignatures", "<= 250 ms", delay <= 250)
-    runs = [{entry for history in histories_of_twins(seed) for entry in history} for seed in range(arguments.seeds)]
+    with ProcessPoolExecutor(mp_context=get_context("spawn"), initializer=configure, initargs=("critical",)) as pool:
+        simulated = pool.map(histories_of_twins, range(arguments.seeds))
+        runs = [{entry for history in histories for entry in history} for histories in simulated]
     conflicts = sum(len(run) - len({number for number, _ in run}) for run in runs)
     measured = f"{conflicts} among {sum(map(len, runs))} decisions"
     show(f"two decisions under one number, {len(runs)} seeds with twins", measured, "none", "none", not conflicts)
