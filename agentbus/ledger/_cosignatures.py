@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, LedgerInvalid
-from ._codec import CosignReply, CosignRequest, from_outcome
+from ._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, from_outcome
 from ._log_store import WITNESSED, Files
 from ._log_writer import Log
-from ._signed_checkpoints import Checkpoint, Note, NoteSignature
+from ._signed_checkpoints import Checkpoint, Note, NoteSignature, open_checkpoint
 from ._signing_keys import Key
 from ._witness_machine import Outcome
 
@@ -81,6 +81,44 @@ class CosignatureCollector:
         """Return the witnessed checkpoint if it includes this record."""
         note = self.witnessed
         return note if note is not None and note.checkpoint.size > number else None
+
+    async def confirm_complete(self, key: Key, ctx: Context) -> bool:
+        """Return whether a quorum of witnesses confirms that the log has all the records that they have cosigned.
+
+        Args:
+            key: The log's key. A witness is believed only if it shows a checkpoint that this key has signed.
+            ctx: The context of the log's agent.
+
+        Raises:
+            LedgerInvalid: So many witnesses know a longer log that the others are no quorum.
+        """
+        asked = [asyncio.create_task(self._held_size(name, key, ctx)) for name in self._witnesses]
+        sizes: list[int] = []
+        try:
+            for answer in asyncio.as_completed(asked):
+                if (size := await answer) is not None:
+                    sizes.append(size)
+                longer = [each for each in sizes if each > self._log.size]
+                if len(longer) > len(asked) - self._quorum:
+                    raise LedgerInvalid(
+                        f"the store has {self._log.size} records of the log {key.name!r}, but its witnesses have "
+                        f"cosigned {min(longer)}. Use the log's own store, or restore a newer backup."
+                    )
+                if len(sizes) - len(longer) >= self._quorum:
+                    return True
+            return False
+        finally:
+            for task in asked:
+                task.cancel()
+            await asyncio.gather(*asked, return_exceptions=True)
+
+    async def _held_size(self, name: str, key: Key, ctx: Context) -> int | None:
+        """Return the size of the newest checkpoint that a witness has cosigned, or None without a valid answer."""
+        try:
+            reply = await ctx.request(HeldRequest(origin=key.name), HeldReply, to=name, timeout_s=self._timeout_s)
+            return open_checkpoint(reply.checkpoint, key)[1].size if reply.checkpoint else 0
+        except AgentBusError:
+            return None
 
     async def collect(self, ctx: Context) -> None:
         """Run a round for the log's newest checkpoint, unless that checkpoint is witnessed already."""

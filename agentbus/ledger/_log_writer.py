@@ -227,7 +227,8 @@ class Log:
                 gone.append(path)
         for path in gone:
             del self._past[path]
-        await self._store.remove(gone)
+        if gone:
+            await self._store.remove(gone)
 
     async def _write(self, partial: Collection[str]) -> None:
         """Make the files of the next checkpoint durable, skipping superseded partial tiles."""

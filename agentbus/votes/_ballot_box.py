@@ -93,6 +93,8 @@ class BallotBox:
         stored = ProposalWithVotes(proposal=proposal)
         await self._write(ballot.id, stored)
         self.open[ballot.id] = OpenProposal(ballot, stored)
+        if (short := proposal.type.rpartition(".")[2]) != proposal.type and short in sequence.charter.needed_for:
+            self._ctx.log.warning("needed_for applies only to full type names", given=short, full_name=proposal.type)
         await announce(sequence.charter, self._ctx)
 
     async def cast(self, proposal_id: str, vote: SignedVote) -> None:

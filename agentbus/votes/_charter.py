@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import tomllib
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
@@ -228,7 +229,16 @@ def type_name_of(kind: Any) -> str:
 
 
 def _type(kind: object) -> str:
-    return kind if isinstance(kind, str) else type_name_of(kind)
+    """Return the type name for a key of `needed_for`. A name that matches nothing would leave `needed` in force."""
+    if not isinstance(kind, str):
+        return type_name_of(kind)
+    if kind != CHARTER_TYPE and re.fullmatch(r"(agentbus\.(.*\.)?)?Charter", kind):
+        raise ConfigurationError(
+            f"needed_for names {kind!r}, but a new charter has the type {CHARTER_TYPE!r}. Use that."
+        )
+    if not re.fullmatch(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*", kind, re.ASCII):
+        raise ConfigurationError(f"needed_for names {shown(kind)}. Use a full type name, such as 'city.Rollback'.")
+    return kind
 
 
 def _is_key(key: object, kind: int) -> bool:

@@ -70,6 +70,7 @@ class ClerkTerm:
     async def make_changes(self) -> None:
         """Load the open proposals, and then store proposals and votes. Runs until it is cancelled or a write fails."""
         await self._verify()
+        await self._log.check_complete(self._ctx)
         await self._box.load()
         await self._box.settle()
         self._loaded.set()

@@ -42,6 +42,7 @@ class DecisionLog:
         self._cosignatures = CosignatureCollector(self._log, store, charter.witnesses, charter.quorum, CONFIG.cosign_s)
         self._records: list[bytes] = []
         self._appended = asyncio.Event()
+        self._complete = False
 
     async def open(self) -> None:
         """Read the log.
@@ -72,8 +73,17 @@ class DecisionLog:
             with suppress(Unauthorized):
                 self.sequence.add(self._records[number], await self._attachment(number))
 
+    async def check_complete(self, ctx: Context) -> None:
+        """Raise `LedgerInvalid` if the witnesses know records that the store lacks, as after restoring an old backup.
+
+        Appending to such a store would sign a second history. The check is repeated until a quorum has answered.
+        """
+        if not self._complete:
+            self._complete = await self._cosignatures.confirm_complete(self.sequence.charter.log, ctx)
+
     async def append(self, accepted: ProposalWithVotes, ctx: Context) -> None:
         """Store an accepted proposal, and then append its hash. After an error, the log must be opened again."""
+        await self.check_complete(ctx)
         attachment = accepted.SerializeToString(deterministic=True)
         digest = sha256(attachment).digest()
         await self._store.write([(attachment_path(digest), attachment)])

@@ -47,7 +47,7 @@ _Handlers = dict[str, tuple[type[Any], str]]
 POLL_S = 2.0
 """Seconds between two requests to the clerk if it announces nothing."""
 CATCH_UP_S = 2.0
-"""Seconds for which an opinion waits until earlier decisions have been enacted."""
+"""Seconds for which an opinion waits for each earlier decision. An `enacts` method may itself wait for a vote."""
 REPORT_S = 60.0
 """Seconds after which a lasting problem is logged again."""
 _MARKS = "__agentbus_votes__"
@@ -173,6 +173,8 @@ class _VoterSession:
         self._sequence = DecisionSequence(first)
         self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
         self._considered: dict[str, asyncio.Task[None]] = {}
+        self._last_decided = -1
+        self._progress = asyncio.Event()  # It is set and replaced after each decision.
         self._reported = ("", 0.0)
         self._answered_s = ctx.now()
 
@@ -180,6 +182,7 @@ class _VoterSession:
         """Read the new decisions and proposals."""
         try:
             await self._read_log()
+            self._check_position()
             if self._opinions:
                 await self._read_proposals()
             self._answered_s = self._ctx.now()
@@ -188,6 +191,13 @@ class _VoterSession:
         except AgentBusError as error:
             if self._ctx.now() - self._answered_s > POLL_S:
                 self._report(self._ctx.log.warning, "the clerk does not answer", error)
+
+    def _check_position(self) -> None:
+        """Report a restored `enacted` that belongs to another log, because it hides this log's first decisions."""
+        if (enacted := self._voter.enacted) >= self._sequence.size:
+            problem = f"enacted is {enacted}, but the clerk shows {self._sequence.size} records"
+            error = LedgerInvalid(f"{problem}. If this is a new log, delete the agent's checkpoint.")
+            self._report(self._ctx.log.error, "the voter is ahead of the log", error)
 
     def _report(self, log: Callable[..., object], event: str, error: Exception) -> None:
         problem, now_s = f"{event} {self._sequence.size}", self._ctx.now()
@@ -207,6 +217,7 @@ class _VoterSession:
                     else:
                         self._voter.charter = self._sequence.charter
                         self._decided.put_nowait((accepted, proof))
+                        self._last_decided = proof.number
                     await asyncio.sleep(0)  # Verifying a long history must not block the node.
         finally:
             if skipped:
@@ -221,9 +232,27 @@ class _VoterSession:
             accepted, proof = await self._decided.get()
             if proof.number > self._voter.enacted:
                 if handler := self._enactments.get(accepted.ballot.proposal.type):
+                    self._warn_of_unknown_fields(handler[0], accepted, proof.number)
                     await self._until_done(handler[1], partial(accepted.decision, handler[0], proof))
                 self._voter.enacted = proof.number
-            self._decided.task_done()
+            self._progress.set()
+            self._progress = asyncio.Event()
+
+    def _warn_of_unknown_fields(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> None:
+        proposal = accepted.ballot.proposal
+        with suppress(DecodeError):  # Calling the method reports this error.
+            if kind is not Charter and not is_understood(kind, proposal.payload):
+                self._ctx.log.warning(
+                    "a decision has fields that this version does not know", number=number, type=proposal.type
+                )
+
+    async def _catch_up(self) -> None:
+        """Wait until the decisions so far have been enacted, unless one of them takes more than `CATCH_UP_S`."""
+        last = self._last_decided
+        with suppress(TimeoutError):
+            while self._voter.enacted < last:
+                async with asyncio.timeout(CATCH_UP_S):
+                    await self._progress.wait()
 
     async def _until_done(self, method: str, argument: Callable[[], object]) -> object:
         """Call one of the voter's methods until it returns, and log each failure."""
@@ -231,7 +260,10 @@ class _VoterSession:
         while True:
             try:
                 return await getattr(self._voter, method)(argument(), self._ctx)
-            except Exception as error:
+            except (Exception, asyncio.CancelledError) as error:
+                # A method that awaits a cancelled task raises CancelledError, although this task must go on.
+                if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
+                    raise
                 self._ctx.log.error("a method failed, and will be called again", behavior=method, exc_info=error)
                 await asyncio.sleep(backoff_s(failures, 0.5, 30.0))
                 failures += 1
@@ -257,9 +289,7 @@ class _VoterSession:
         except (AgentBusError, DecodeError) as error:
             self._ctx.log.warning("no vote is cast on a proposal", proposal=ballot.id, why=str(error))
             return
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CATCH_UP_S):
-                await self._decided.join()
+        await self._catch_up()
         opinion = await self._until_done(handler[1], partial(value_of, handler[0], stored.proposal.payload))
         opinion = plain(opinion)  # A comparison of numpy numbers does not return a Python bool.
         if isinstance(opinion, bool):

@@ -22,7 +22,7 @@ from agentbus.ledger._codec import write_record
 from agentbus.ledger._log_store import ATTACHED, FencedBucket, attachment_path
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
-from agentbus.votes import Charter, enacts, propose, verified_decision, votes
+from agentbus.votes import Charter, Clerk, enacts, propose, verified_decision, votes
 from agentbus.votes._ballots import Ballot
 from agentbus.votes._codec import RECORD_TYPE, DecisionProof, ProposalWithVotes
 from agentbus.wire.v1.votes_pb2 import SignedProposal
@@ -368,6 +368,92 @@ async def test_failed_methods_are_repeated_and_a_checkpoint_keeps_the_position(s
     await propose(hall, CHARTER, Undo(), key=NORTH)
     await sim.sleep(5)
     assert calls == [0, 0, 1, 2]
+
+
+@pytest.mark.parametrize("witnesses_away", [False, True])
+def test_a_clerk_whose_store_lacks_decisions_signs_no_second_history(witnesses_away):
+    async def scenario(sim):
+        hall, members = await city(sim, names=("north",))
+        await propose(hall, CHARTER, Undo(), key=NORTH)
+        await sim.stop("clerk")
+        away = list(CHARTER.witnesses) if witnesses_away else []
+        for name in away:
+            sim.freeze(name)
+        await sim.node("empty", agents=[Clerk(CHARTER, InBucket("other"), LOG)])
+        await sim.sleep(5)
+        for name in away:
+            sim.thaw(name)
+        with pytest.raises(DeadlineExceeded if away else NoResponders, match="unknown" if away else "newer backup"):
+            await propose(hall, CHARTER, Undo(), key=NORTH, deadline_s=5)
+        assert "has 0 records" in logged(sim, "has stopped working")[0]["error"]
+        assert not logged(sim, "contradicts itself")
+        await sim.stop("empty")
+        await sim.node("complete", agents=[clerk()])
+        assert (await propose(hall, CHARTER, Undo(), key=NORTH)).number == 1
+        await sim.until(lambda: members["north"].enacted == 1)
+
+    Simulation(seed=1).run(scenario)
+
+
+@simulated
+async def test_a_voter_enacts_a_long_backlog_before_it_votes(sim):
+    class Slow(Member):
+        @enacts(Use)
+        async def use(self, decision, ctx):
+            await asyncio.sleep(1)
+            self.seen.append(decision.number)
+
+        @votes(Undo)
+        async def opinion(self, proposal, ctx):
+            return self.seen == list(range(6))
+
+    hall = await sim.node("hall", agents=witnesses())
+    await forge(hall, [(ballot(Use(version=n)), NAMES) for n in range(6)])
+    await sim.node("clerk", agents=[clerk(), Slow("north")])
+    assert await propose(hall, CHARTER, Undo(), key=NORTH, deadline_s=30)
+
+
+@simulated
+async def test_an_enacts_method_can_propose_and_can_await_a_cancelled_task(sim):
+    outcomes = []
+
+    class Busy(Member):
+        @enacts(Use)
+        async def use(self, decision, ctx):
+            if not outcomes:
+                outcomes.append("cancelled")
+                cancelled = asyncio.get_running_loop().create_future()
+                cancelled.cancel()
+                await cancelled
+            outcomes.append((await propose(ctx, CHARTER, Undo(), key=NORTH, deadline_s=10)).number)
+
+    hall = await sim.node("hall", agents=witnesses())
+    await forge(hall, [(ballot(Use(version=1)), NAMES)])
+    await sim.node("clerk", agents=[clerk(), Busy("north")])
+    await sim.sleep(15)
+    assert outcomes == ["cancelled", 1]
+
+
+@simulated
+async def test_a_voter_reports_unknown_fields_of_a_decision_and_a_position_in_another_log(sim):
+    hall = await sim.node("hall", agents=witnesses())
+    payload = Use(version=5).SerializeToString() + b"\xf8\x01\x01"  # Field 31 is 1.
+    await forge(hall, [(Ballot.create(CHARTER, "votetest.Use", payload, 1 << 62, b"", NORTH), NAMES)])
+    older, ahead = Member("north"), Member("east")
+    ahead.enacted = 7
+    await sim.node("clerk", agents={"clerk": clerk(), "older": older, "ahead": ahead})
+    await sim.sleep(5)
+    assert older.seen == [(0, 5)]
+    assert [entry["number"] for entry in logged(sim, "a decision has fields")] == [0]
+    assert {entry["agent"] for entry in logged(sim, "ahead of the log")} == {"ahead"}
+
+
+@simulated
+async def test_the_clerk_warns_of_a_threshold_under_a_short_type_name(sim):
+    charter = replace(CHARTER, needed_for={"Use": 4})
+    hall = await sim.node("hall", agents={**witnesses(), "clerk": clerk(charter)})
+    await submit(hall, ballot(Use(), charter=charter))
+    assert [entry["full_name"] for entry in logged(sim, "needed_for")] == ["votetest.Use"]
 
 
 @pytest.mark.parametrize("seed", range(4))
