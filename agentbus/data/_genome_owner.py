@@ -49,7 +49,7 @@ class GenomeOwner(Agent):
             raise ConfigurationError("the assembly is empty. Name the file's reference genome, such as GRCh37")
         if count("least", least) < 1:
             raise ConfigurationError(f"least={least} is invalid. Use a number of samples above 0")
-        self._alleles = read_alleles(file, least)
+        self._alleles = read_alleles(file, least, self._assembly)
 
     @on_start
     async def warn(self, ctx: Context) -> None:
@@ -72,4 +72,4 @@ class GenomeOwner(Agent):
         if not (BASES.fullmatch(request.reference) and BASES.fullmatch(request.alternate)):
             raise Refused("the question has no valid bases. Use the letters A, C, G, T and N")
         allele = Allele(request.chromosome, request.start, request.reference, request.alternate)
-        return AlleleAnswer(exists=allele.normalized() in self._alleles)
+        return AlleleAnswer(exists=allele.normalized(self._assembly) in self._alleles)

@@ -9,7 +9,7 @@ import gzip
 import os
 import re
 import zlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import NamedTuple
@@ -21,6 +21,11 @@ ACCESSION = re.compile(r"(refseq:)?NC_0000[0-2]\d(\.\d+)?", re.IGNORECASE)
 """The RefSeq name of a human chromosome. It would silently differ from the usual names, so it is refused."""
 FIXED_COLUMNS = 9
 _ASSEMBLIES = {"hg19": "grch37", "b37": "grch37", "hg38": "grch38"}
+_FIRST_LENGTHS = {"249250621": "GRCh37", "248956422": "GRCh38"}
+"""The length of chromosome 1 in each human assembly."""
+_FIRST_CONTIG = re.compile(r"##contig=<ID=(?:chr)?1,(?:.*,)?length=(\d+)")
+_NUMBERED = {"23": "X", "24": "Y", "25": "X", "26": "MT"}
+"""The numbers that PLINK writes for human chromosomes. 25 is the pseudoautosomal part of X."""
 
 
 class Allele(NamedTuple):
@@ -31,9 +36,11 @@ class Allele(NamedTuple):
     reference: str
     alternate: str
 
-    def normalized(self) -> Allele:
+    def normalized(self, assembly: str = "") -> Allele:
         """Remove ``chr``, letter case, and the shared bases that other alleles of a VCF line have made necessary."""
         name = self.chromosome.upper().removeprefix("CHR")
+        if name in _NUMBERED and assembly_key(assembly) in _ASSEMBLIES.values():
+            name = _NUMBERED[name]
         start, reference, alternate = self.start, self.reference.upper(), self.alternate.upper()
         if spare := min(len(reference), len(alternate)) - 1:
             tail = min(spare, _shared(reference[::-1], alternate[::-1]))
@@ -55,14 +62,14 @@ def assembly_key(name: str) -> str:
     return _ASSEMBLIES.get(key, key)
 
 
-def read_alleles(path: str | os.PathLike[str], least: int) -> set[Allele]:
+def read_alleles(path: str | os.PathLike[str], least: int, assembly: str = "") -> set[Allele]:
     """Return the normalized alleles that at least `least` samples carry. Raises `BadInput`."""
     common: set[Allele] = set()
     rare: dict[Allele, tuple[int, ...]] = {}  # A later line may add carriers, or name the same carriers again.
     try:
         with open(path, "rb") as file:
             stream = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == b"\x1f\x8b" else file
-            for allele, carriers in _carriers(stream, os.fspath(path)):
+            for allele, carriers in _carriers(stream, os.fspath(path), assembly):
                 if allele not in common:
                     carriers.update(rare.pop(allele, ()))
                     if len(carriers) >= least:
@@ -76,11 +83,12 @@ def read_alleles(path: str | os.PathLike[str], least: int) -> set[Allele]:
     return common
 
 
-def _carriers(lines: Iterable[bytes], path: str) -> Iterator[tuple[Allele, set[int]]]:
+def _carriers(lines: Iterable[bytes], path: str, assembly: str) -> Iterator[tuple[Allele, set[int]]]:
     width = 0
     for number, line in enumerate(lines, 1):
         text = line.decode(errors="replace").removeprefix("\ufeff").rstrip()
         if not text or text.startswith("##"):
+            _check_assembly(text, path, assembly)
             continue
         cells = text.split("\t")
         if not width:
@@ -89,11 +97,18 @@ def _carriers(lines: Iterable[bytes], path: str) -> Iterator[tuple[Allele, set[i
         try:
             if len(cells) != width:
                 raise ValueError(f"it has {len(cells)} columns, but the header has {width}")
-            yield from _line_carriers(cells)
+            yield from _line_carriers(cells, assembly)
         except ValueError as error:
             raise BadInput(f"{path}, line {number}: {error}. Correct the line, or export the file again") from None
     if not width:
         _header_width([""], path)
+
+
+def _check_assembly(line: str, path: str, assembly: str) -> None:
+    """Refuse a header line that belongs to the other human assembly, because all positions would be wrong."""
+    found = _FIRST_LENGTHS.get(contig[1]) if (contig := _FIRST_CONTIG.match(line)) else None
+    if found and assembly_key(assembly) in set(_ASSEMBLIES.values()) - {assembly_key(found)}:
+        raise BadInput(f"{path} has the chromosomes of {found}, not of {assembly}. Give {found} as the assembly")
 
 
 def _header_width(cells: list[str], path: str) -> int:
@@ -104,10 +119,13 @@ def _header_width(cells: list[str], path: str) -> int:
         )
     if len(cells) <= FIXED_COLUMNS:
         raise BadInput(f"{path} has no samples, so carriers cannot be counted. Give a VCF file with genotypes")
+    sample, times = Counter(cells[FIXED_COLUMNS:]).most_common(1)[0]
+    if times > 1:
+        raise BadInput(f"{path} has the sample {sample!r} {times} times. Keep one column, so that it is one carrier")
     return len(cells)
 
 
-def _line_carriers(cells: list[str]) -> Iterator[tuple[Allele, set[int]]]:
+def _line_carriers(cells: list[str], assembly: str) -> Iterator[tuple[Allele, set[int]]]:
     """Yield each allele of a line that has carriers. Symbolic alleles, such as ``<DEL>``, are left out."""
     chromosome, position, _, reference, alternates, *_, keys = cells[:FIXED_COLUMNS]
     if ACCESSION.fullmatch(chromosome):
@@ -125,7 +143,7 @@ def _line_carriers(cells: list[str]) -> Iterator[tuple[Allele, set[int]]]:
         if index > len(choices):
             raise ValueError(f"a genotype names allele {index}, but ALT has only {len(choices)}")
         if BASES.fullmatch(reference) and BASES.fullmatch(choices[index - 1]):
-            yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).normalized(), samples
+            yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).normalized(assembly), samples
 
 
 @lru_cache(1024)

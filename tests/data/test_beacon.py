@@ -99,6 +99,8 @@ def test_the_reader_counts_samples_for_each_alternate_allele(tmp_path, save):
         (b"#CHROM\tPOS\tID\tREF\tALT\tQUAL\tFILTER\tINFO\n", "no samples"),
         (gzip.compress(vcf("2 100 C A 0/1"), mtime=0)[:-12], "cut off"),
         (vcf("2 100 C A 0/1 0/1", "2 101 C A 0/1"), "line 4: it has 10 columns"),
+        (vcf("2 100 C A 0/1 0/1").replace(b"s1", b"s0"), "'s0' 2 times"),
+        (b"##contig=<ID=chr1,length=248956422>\n" + vcf("2 100 C A 0/1"), "GRCh38, not of hg19"),
         (vcf("2 1e2 C A 0/1"), "POS"),
         (vcf("2 100 C A 0/2"), "allele 2"),
         (vcf("2 100 C A C/A"), "genotype"),
@@ -110,7 +112,13 @@ def test_the_reader_counts_samples_for_each_alternate_allele(tmp_path, save):
 def test_a_bad_file_is_refused_with_its_cause(tmp_path, content, cause):
     (tmp_path / "cohort.vcf").write_bytes(content)
     with pytest.raises(BadInput, match=cause):
-        read_alleles(tmp_path / "cohort.vcf", 1)
+        read_alleles(tmp_path / "cohort.vcf", 1, "hg19")
+
+
+def test_numbers_name_the_sex_chromosomes_only_in_human_assemblies(tmp_path):
+    (path := tmp_path / "cohort.vcf").write_bytes(b"##contig=<ID=1,length=249250621>\n" + vcf("23 100 C A 1"))
+    assert read_alleles(path, 1, "GRCh37") == {Allele("X", 99, "C", "A")}
+    assert read_alleles(path, 1, "ARS-UCD1.2") == {Allele("23", 99, "C", "A")}
 
 
 async def test_an_owner_needs_five_carriers_and_answers_only_its_askers(tmp_path):
