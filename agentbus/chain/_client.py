@@ -160,6 +160,13 @@ class Chain:
             amount = f"only {balance:,} wei, and needs at least {needed:,}" if balance else "no coins"
             raise ChainFailed(f"account {self.address} has {amount} on chain {self._id}. Send coins to this address")
 
+    async def _check_gas(self, gas: int) -> None:
+        """Raise `ChainFailed` unless the account can pay for `gas`. On some private chains, gas is free."""
+        await self._check_coins(gas * await self._rpc.ask(self._eth.gas_price))
+
+    async def _code(self, address: str) -> bytes:
+        return bytes(await self._rpc.ask(self._eth.get_code(address)))
+
     # -- transactions ----------------------------------------------------------------------------------------------
 
     async def _send(self, call: dict[str, Any]) -> Any:
@@ -191,7 +198,7 @@ class Chain:
     async def _sign(self, call: dict[str, Any]) -> SignedTransaction:
         ask, eth = self._rpc.ask, self._eth
         chain_id = await self.id()
-        await self._check_coins(call["value"] + 1)
+        await self._check_coins(call["value"])
         # The bytes are never signed again, so the fee cap leaves room for the base fee to double.
         if (base := (await ask(eth.get_block("latest"))).get("baseFeePerGas")) is None:
             fees = {"gasPrice": (price := await ask(eth.gas_price))}
@@ -276,7 +283,7 @@ class DeployedContract:
         """Return the chain's id. Raises `ConfigurationError` unless the address has exactly this contract's code."""
         chain = self.chain
         chain_id = await chain.id()
-        code = f"0x{bytes(await chain._rpc.ask(chain._eth.get_code(self.address))).hex()}"
+        code = f"0x{(await chain._code(self.address)).hex()}"
         if code != compiled(self._name)["bytecode_runtime"]:
             found = "no contract" if code == "0x" else "another contract"
             raise ConfigurationError(

@@ -92,6 +92,9 @@ class _HttpProvider(AsyncJSONBaseProvider):
             response = None
         if not isinstance(response, dict) or "jsonrpc" not in response:
             raise _unavailable(self._name, f"the answer, with HTTP status {status}, is not JSON-RPC")
+        result = cast("dict[str, Any]", response).get("result")
+        if isinstance(result, dict):  # Proof-of-authority chains put signatures here, and web3.py refuses their length.
+            cast("dict[str, Any]", result).pop("extraData", None)
         return cast("Any", response)
 
 

@@ -15,13 +15,17 @@ from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, Configu
 from ..hire import Payee, Payment, TabTerms
 from ..hire._model import check_amount
 from ._client import Chain, check_seconds
-from ._payment_channels import ChannelState, TabsContract
+from ._payment_channels import RELEASE_GAS, ChannelState, TabsContract
 from ._signed_totals import SignedTotals
 
 # pyright: reportPrivateUsage=false
 
 MARGIN_S = (120.0, 3600.0)
 """The seller reserves a quarter of a tab's remaining time for collecting, within these limits."""
+SETTLE_S = 30.0
+"""Seconds that the seller reserves in addition for each of its other tabs, because it settles them one at a time."""
+SETTLE_GAS = 200_000
+"""The gas that the seller must be able to pay for each tab."""
 LAG_S = 5.0
 """Seconds for which the seller searches for a tab, because its endpoint may be behind the buyer's endpoint."""
 
@@ -37,12 +41,17 @@ class ChainPayments:
         address: The contract's address, which must be the same on both sides.
         folder: Where the seller stores the newest totals, so that it can collect them after a crash. The default is
             the path of the key file with ``.tabs`` appended. A buyer stores nothing.
-        lasts_s: How long the buyer's coins stay locked at most. Sellers refuse a tab with two minutes or less left.
+        lasts_s: How long the buyer's coins stay locked at most. It must be more than two minutes.
+        reserve_s: The least time that the seller keeps for collecting before a tab expires. Set it above the longest
+            outage that the seller must survive. Tabs with less time are refused.
         tick_wei: The worth of one tick in wei, which must be the same on both sides.
 
     Raises:
         ConfigurationError: An argument is invalid, or `chain` has no key.
     """
+
+    locks_funds = True
+    """See `agentbus.hire.Payments`."""
 
     def __init__(
         self,
@@ -51,10 +60,16 @@ class ChainPayments:
         *,
         folder: str | os.PathLike[str] | None = None,
         lasts_s: float = 86_400,
+        reserve_s: float = MARGIN_S[0],
         tick_wei: int = 1,
     ) -> None:
         self._contract = TabsContract(chain, address)
         self._lasts_s = check_amount("lasts_s", ceil(check_seconds("lasts_s", lasts_s)), 1)
+        if self._lasts_s <= MARGIN_S[0]:
+            raise ConfigurationError(
+                f"lasts_s={lasts_s} is too short, because a seller needs {MARGIN_S[0]:g} s to collect. Raise lasts_s"
+            )
+        self._reserve_s = max(MARGIN_S[0], check_seconds("reserve_s", reserve_s))
         self._tick_wei = check_amount("tick_wei", tick_wei, 1)
         self._chain = chain
         self._key = chain._key
@@ -95,7 +110,7 @@ class ChainPayments:
     async def payee(self, ctx: Context) -> Payee:
         """See `Payments.payee`. The seller needs coins for the fees, and a folder that it can write."""
         ledger = await self._ledger()
-        await self._chain._check_coins(1)
+        await self._chain._check_gas(SETTLE_GAS)
         folder = self._folder / f"{self._chain_id}-{self._contract.address}-{self._key.address}"
         try:
             self._totals = self._totals or SignedTotals(folder)
@@ -124,10 +139,11 @@ class ChainPayments:
         try:
             state = await self._confirmed_state(self._name(tab))
             left_s = state.expiry - await self._chain._now()
+            await self._chain._check_gas(SETTLE_GAS * (self._stored.claimed + 1))
         except ChainFailed as error:
-            ctx.log.warning("could not check a tab", buyer=tab.buyer, error=said(error))
-            raise Busy(f"{tab.seller!r} cannot check the tab on the chain at the moment. Try again later") from None
-        needed, least_s, most_s = tab.limit * self._tick_wei, *MARGIN_S
+            ctx.log.error("could not accept a tab", buyer=tab.buyer, error=said(error))
+            raise Busy(f"{tab.seller!r} cannot use the chain at the moment. Try again later") from None
+        needed, least_s = tab.limit * self._tick_wei, self._reserve_s + SETTLE_S * self._stored.claimed
         if state.seller != self._key.address:
             raise Refused(f"the contract has no such tab for the seller {self._key.address}. Open a new tab")
         if state.collected or state.amount < needed:
@@ -142,7 +158,7 @@ class ChainPayments:
                 raise Busy("the tab is being settled. Open a new tab")
         except OSError as error:
             raise Busy(f"{tab.seller!r} cannot store the tab: {error.strerror}. Try again later") from None
-        return left_s - max(least_s, min(most_s, left_s / 4))
+        return left_s - max(least_s, min(MARGIN_S[1], left_s / 4))
 
     async def _confirmed_state(self, name: bytes) -> ChannelState:
         """Return a tab's state when its opening has enough confirmations, or an empty state if there is no such tab."""
@@ -171,7 +187,7 @@ class ChainPayments:
             await asyncio.to_thread(
                 self._stored.write, self._name(tab), reported.total * self._tick_wei, reported.proof
             )
-        except OSError as error:  # `close` still gets the total.
+        except OSError as error:  # The total is still in memory.
             ctx.log.error("a signed total was not stored, and a crash would lose it", error=said(error))
         return reported
 
@@ -179,7 +195,7 @@ class ChainPayments:
         """See `Payments.close`. If the chain is unavailable, `recover` settles the tab later."""
         name = self._name(tab)
         try:
-            await self._settle(ctx, name, counted.total * self._tick_wei, counted.proof)
+            await self._settle(ctx, name, *self._stored.read(name))
         except OSError as error:
             ctx.log.error("the files of a settled tab were not removed", error=said(error))
         finally:
@@ -216,5 +232,17 @@ class ChainPayments:
         elif total > state.collected:
             await contract.collect(name, total, signature)
         if state.amount > max(total, state.collected):
-            await contract.send("release", name)
+            await self._release(ctx, name, state.buyer)
         self._stored.remove(name)
+
+    async def _release(self, ctx: Context, name: bytes, buyer: str) -> None:
+        """Return the rest. A buyer's account may run code at the seller's expense, so it gets one cheap attempt."""
+        if not await self._chain._code(buyer):
+            await self._contract.send("release", name)
+            return
+        try:
+            await self._contract.send("release", name, gas=RELEASE_GAS)
+        except ChainUnavailable:
+            raise
+        except ChainFailed as error:
+            ctx.log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=said(error))

@@ -24,6 +24,12 @@ class SignedTotals:
         probe.unlink()
         self._folder = folder
         self._locks: dict[bytes, int] = {}
+        self._newest: dict[bytes, tuple[int, bytes]] = {}  # The disk may be full.
+
+    @property
+    def claimed(self) -> int:
+        """The number of tabs that this object has claimed."""
+        return len(self._locks)
 
     def unclaimed(self) -> list[bytes]:
         """Return the names of the tabs that this object has not claimed."""
@@ -43,11 +49,14 @@ class SignedTotals:
         os.close(descriptor)
 
     def write(self, name: bytes, total: int, signature: bytes) -> None:
+        self._newest[name] = total, signature
         replace_file(self._path(name, "json"), json.dumps({"wei": total, "signature": signature.hex()}).encode())
         sync_path(self._folder)
 
     def read(self, name: bytes) -> tuple[int, bytes]:
         """Return a tab's total in wei and its signature. The total is 0 before the first payment."""
+        if name in self._newest:
+            return self._newest[name]
         path = self._path(name, "json")
         try:
             stored = json.loads(path.read_bytes())
@@ -60,6 +69,7 @@ class SignedTotals:
         raise ChainFailed(f"{path} is damaged. Restore the file, or delete it to give the tab's coins back")
 
     def remove(self, name: bytes) -> None:
+        self._newest.pop(name, None)
         self._path(name, "json").unlink(missing_ok=True)
         self._path(name, "lock").unlink(missing_ok=True)
 

@@ -152,7 +152,7 @@ class BuyerTab:
                 self.failure = error
             await asyncio.sleep(backoff_s(next(steps), 0.1, 2.0))
 
-    async def report(self, *, closed: bool = False) -> None:
+    async def report(self, *, opened: bool = False, closed: bool = False) -> None:
         """Send an update to all processes of the seller. If it is lost, the seller asks again when it needs to."""
         update = TabUpdate(
             id=self.terms.id,
@@ -163,7 +163,7 @@ class BuyerTab:
             total=self.payment.total,
             proof=self.payment.proof,
             closed=closed,
-            payer=self.terms.payer if closed else "",
+            payer=self.terms.payer if opened or closed else "",
         )
         with suppress(AgentBusError):
             await self._speaker.publish(update, topic=self.terms.seller)

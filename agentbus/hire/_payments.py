@@ -23,6 +23,9 @@ class Payments(Protocol):
 
     An implementation may also have ``async def recover(self, ctx)``. The seller calls it after its start and then every
     5 s, so that it can settle the tabs that a crash or a failed `close` has left behind.
+
+    If `open` locks funds, set the attribute ``locks_funds = True``. The seller then calls `accept` right after `open`,
+    so that `close` follows even if the buyer vanishes before its first call.
     """
 
     async def payee(self, ctx: Context) -> Payee:

@@ -220,10 +220,10 @@ class Seller:
         tab.update = update
         if update.payment > tab.counted.number:
             await self._verify(tab)
+        if update.payer:
+            with suppress(AgentBusError):  # Even a tab without calls may have locked funds.
+                await self._accept(tab, update.payer)
         if update.closed:
-            if update.payer:
-                with suppress(AgentBusError):  # Even a tab without calls may have locked funds.
-                    await self._accept(tab, update.payer)
             await self._close(tab)
             self._lapse(tab.debtor)
 

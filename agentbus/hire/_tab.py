@@ -234,6 +234,8 @@ class Tab:
         )
         terms = replace(terms, payer=await self._payments.open(self._payer, terms))
         tab = self._tabs[terms.id] = BuyerTab(self._payer, self._payments, terms, listing.credit)
+        if getattr(self._payments, "locks_funds", False):
+            await tab.report(opened=True)  # The seller can then release the funds even if no call follows.
         return tab
 
     def _unknown(self, tab: BuyerTab) -> None:

@@ -21,6 +21,7 @@ class LocalChain:
     away: Whether every request gets the HTTP status 503.
     sent: The signed transactions that have arrived.
     log_span: The most blocks in one search for events.
+    patch: Maps a method to a function that changes its results.
     """
 
     def __init__(self):
@@ -37,6 +38,7 @@ class LocalChain:
 
     def reset(self):
         self.faults, self.away, self.sent, self.log_span = {}, False, [], 10**9
+        self.patch = {}
         with self._lock:
             self.tester.revert_to_snapshot(self._start)
 
@@ -93,6 +95,8 @@ class LocalChain:
             response = {"error": {"code": 3 if reverted else -32000, "message": str(error)}}
         if fault == "answer lost":
             return None
+        if method in self.patch:
+            return {"result": self.patch[method](_hexadecimal(response["result"]))}
         return {"error": response["error"]} if "error" in response else {"result": _hexadecimal(response["result"])}
 
 

@@ -71,6 +71,17 @@ async def test_a_key_without_enough_coins_is_named(evm, tmp_path, coins):
     assert not evm.sent
 
 
+async def test_a_private_chain_may_have_signed_blocks_and_free_gas(evm, tmp_path):
+    evm.patch["eth_getBlockByNumber"] = lambda block: block | {"extraData": "0x" + "ab" * 97}
+    assert (await evm.client(tmp_path / "key").deploy("anchor")).startswith("0x")
+    evm.patch = {
+        "eth_getBlockByNumber": lambda block: block | {"baseFeePerGas": "0x0"},
+        "eth_gasPrice": lambda _: "0x0",
+    }
+    poor = evm.client(tmp_path / "poor", coins=0)
+    assert (await poor._sign({"data": "0x00", "value": 0})).raw
+
+
 async def test_the_wrong_chain_and_the_wrong_contract_are_refused(evm, tmp_path):
     chain = evm.client(tmp_path / "key")
     with pytest.raises(ConfigurationError, match="not chain 5"):

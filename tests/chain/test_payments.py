@@ -10,10 +10,10 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Agent, Message, Node, Refused, rpc
-from agentbus.chain import Chain, ChainPayments, _client, _payments, reclaim
-from agentbus.chain._payment_channels import TabsContract
+from agentbus.chain import Chain, ChainPayments, _client, _payments, _signed_totals, reclaim
+from agentbus.chain._payment_channels import TabsContract, _id
 from agentbus.cli import main
-from agentbus.errors import AgentBusError, ChainFailed, ConfigurationError
+from agentbus.errors import AgentBusError, Busy, ChainFailed, ConfigurationError
 from agentbus.hire import Payment, _seller, hire, listings, priced
 from tests.waiting import until
 
@@ -99,6 +99,64 @@ async def test_the_seller_collects_from_a_buyer_that_has_vanished(evm, market, m
     assert await market.tabs() == [(10, 10)]
 
 
+async def test_the_seller_releases_the_tab_of_a_buyer_that_vanished_before_its_first_call(evm, market, monkeypatch):
+    payments = ChainPayments(market.buyer, market.address)
+    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments):
+        await until(market.files)
+        monkeypatch.setattr(_seller, "LAPSE_S", 0.0)
+        await shop.__seller__.sweep()
+        await settled(evm, market, 2)
+
+
+async def test_a_total_survives_a_full_disk_and_an_unavailable_chain(evm, market, monkeypatch):
+    def full(*_):
+        raise OSError(28, "No space left on device")
+
+    payments = ChainPayments(market.buyer, market.address)
+    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+        monkeypatch.setattr(_signed_totals, "replace_file", full)
+        await tab.request(Echo(), Echo)
+        seller, terms = shop.__seller__, tab._current.terms
+        await until(lambda: seller.find(terms.buyer, terms.id).counted.total == 10)
+        evm.away = True
+        await seller.stop()
+        evm.away = False
+        await seller.recover()
+        await settled(evm, market, 3)
+    assert await market.tabs() == [(10, 10)]
+
+
+async def test_the_seller_needs_time_and_coins_to_settle_all_its_tabs(evm, market, monkeypatch):
+    with pytest.raises(ConfigurationError, match="too short"):
+        ChainPayments(market.buyer, market.address, lasts_s=120)
+    monkeypatch.setattr(_payments, "SETTLE_S", 100_000)
+    payments = ChainPayments(market.buyer, market.address)
+    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as first:
+        await first.request(Echo(), Echo)
+        async with hire(node, listing, limit=1000, payments=payments) as second:
+            with pytest.raises(Refused, match="needs 100120 s"):
+                await second.request(Echo(), Echo)
+            monkeypatch.setattr(_payments, "SETTLE_GAS", 10**20)
+            with pytest.raises(Busy, match="cannot use the chain"):
+                await shop.payments.accept(shop.__seller__._ctx, second._current.terms)
+    assert shop.calls == 1
+
+
+async def test_a_buyer_that_burns_gas_costs_the_seller_one_cheap_transaction(evm, market):
+    contract = TabsContract(market.buyer, market.address)
+    call = contract._contract.encode_abi("open", (_id("tab"), market.seller.address, 3600))
+    # The constructor makes this call with its coins. The account's code is then one invalid instruction.
+    code = f"0x6064602c5f395f5f60645f3473{market.address[2:]}5af15060fe5f5360015ff3{call[2:]}"
+    buyer = (await market.buyer._send({"data": code, "value": 100}))["contractAddress"]
+    assert await market.buyer.balance(market.address) == 100
+    async with market.open():
+        [folder] = market.folder.iterdir()
+    (folder / f"{contract.name(buyer, 'tab').hex()}.lock").touch()
+    async with market.open():
+        await until(lambda: not market.files())
+    assert evm.gas()[1:] == [pytest.approx(100_000, abs=5000)]
+
+
 async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market):
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (_, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
@@ -126,8 +184,11 @@ async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fa
             }
             return await super().open(speaker, replace(tab, **changes.get(fault, {})))
 
-    payments = Cheating(market.buyer, market.address, lasts_s=100 if fault == "expires in" else 86_400)
-    async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+    payments = Cheating(market.buyer, market.address, lasts_s=3000 if fault == "expires in" else 86_400)
+    async with (
+        market.open(reserve_s=40_000) as (shop, node, listing),
+        hire(node, listing, limit=1000, payments=payments) as tab,
+    ):
         with pytest.raises(Refused, match=fault):
             await tab.request(Echo(), Echo)
     assert shop.calls == 0
