@@ -7,7 +7,9 @@ create a new instance.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
 
 from ..errors import AgentNotFound, DefinitionError
 from ._behavior_collection import bring, specs_of, unwrap
@@ -16,6 +18,10 @@ from ._bidding_policies import PolicyState
 from ._supervision import Supervision
 
 _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_RENEWED: ContextVar[Agent | None] = ContextVar("renewed", default=None)
+"""The agent whose constructor `renew` is running again."""
+
+T = TypeVar("T")
 
 
 class Agent:
@@ -126,7 +132,11 @@ def renew(agent: Agent) -> None:
 
     The agent stays the same object, so existing references see the new state and the old state can be collected.
     """
-    fresh = _fresh(agent)
+    token = _RENEWED.set(agent)
+    try:
+        fresh = _fresh(agent)
+    finally:
+        _RENEWED.reset(token)
     for name in {name for base in type(agent).__mro__ for name in _slots(base)}:
         if hasattr(fresh, name):
             object.__setattr__(agent, name, getattr(fresh, name))
@@ -134,6 +144,16 @@ def renew(agent: Agent) -> None:
             object.__delattr__(agent, name)
     # Share the dictionary instead of copying it, because the constructor may have passed on bound methods of `fresh`.
     object.__setattr__(agent, "__dict__", vars(fresh))
+
+
+def kept(agent: Agent, name: str, make: Callable[[], T]) -> T:
+    """Returns the result of `make` for use in a constructor. When `renew` runs the constructor again, this function
+    returns the first result, and does not call `make`.
+    """
+    former = _RENEWED.get()
+    earlier: dict[str, Any] = vars(former).get("__kept__", {}) if type(former) is type(agent) else {}
+    value = vars(agent).setdefault("__kept__", {})[name] = earlier[name] if name in earlier else make()
+    return value
 
 
 def _fresh(agent: Agent) -> Agent:

@@ -8,14 +8,14 @@ from collections.abc import AsyncIterator, Iterable
 from typing import ClassVar
 
 from .._validation import count, text
-from ..agents._agent import Agent
+from ..agents._agent import Agent, kept
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError
 from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
 from ._owner_folder import OwnerFolder
 from ._private_table import read_entries
-from ._set_intersection import POINT, Blinder, check_allowance, distinct, sodium
+from ._set_intersection import POINT, Blinder, check_allowance, distinct, point_of, sodium
 from ._table_owner import warn_of_unverified_askers
 from ._terms import asker_names, check_asker
 
@@ -54,12 +54,13 @@ class ListOwner(Agent):
         new: bool = False,
     ) -> None:
         sodium()
-        self._askers = asker_names(askers)
+        self._askers = kept(self, "askers", lambda: asker_names(askers))
         self._most = count("most", most)
         if not 0 < self._most < 1 << 63:
             raise ConfigurationError(f"most={most} is invalid. Use a number of entries above 0")
-        self._folder = OwnerFolder(folder, new=new)
-        self._entries = list(distinct(read_entries(table, text("column", column))))
+        # A restart must not read the list again, because its errors quote cells and would reach the realm's history.
+        self._folder = kept(self, "folder", lambda: OwnerFolder(folder, new=new))
+        self._points = kept(self, "points", lambda: _read_points(table, text("column", column)))
         self._tested = Counter[str]()
 
     @lifespan
@@ -70,7 +71,7 @@ class ListOwner(Agent):
             for record in records:
                 if record["kind"] == "overlap":
                     self._tested[record["asker"]] += record["entries"]
-            if not self._entries:
+            if not self._points:
                 ctx.log.warning("the list has no entries")
             warn_of_unverified_askers(ctx)
             yield
@@ -89,7 +90,7 @@ class ListOwner(Agent):
         check_allowance(len(request.points) // POINT, self._left(ctx.sender), ctx.me)
         blinder = Blinder(ctx.work)
         asked = await blinder.points(request.points)
-        owned = await blinder.entries(self._entries)
+        owned = await blinder.points(self._points)
         await ctx.work(owned.sort)  # The order of the file would tell the asker where a common entry stands.
         await ctx.work(self._charge, len(asked), ctx.sender, ctx.me, ctx.clock())
         return OverlapPoints(asked=b"".join(asked), owned=b"".join(owned))
@@ -102,3 +103,8 @@ class ListOwner(Agent):
             check_allowance(entries, self._left(asker), owner)
             self._folder.append("overlap", asker, now_s, entries=entries)
             self._tested[asker] += entries
+
+
+def _read_points(table: str | os.PathLike[str], column: str) -> bytes:
+    """Hash the list to points. This step needs no secret, so all questions share its result."""
+    return b"".join(map(point_of, distinct(read_entries(table, column))))

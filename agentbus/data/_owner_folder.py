@@ -53,6 +53,7 @@ class OwnerFolder:
         self.lock = threading.RLock()
         self._new = new
         self._descriptor: int | None = None
+        self._size = 0
         self._check_exists()
 
     def _check_exists(self) -> None:
@@ -97,6 +98,8 @@ class OwnerFolder:
         if not content[:size].endswith(b"\n"):
             os.write(self._descriptor, b"\n")
         os.fsync(self._descriptor)  # a killed process may have left a record that is not yet on the disk
+        self._size = os.fstat(self._descriptor).st_size
+        self._new = False  # If the folder disappears, a restart of the agent must not begin a second budget.
         return records
 
     def _close(self) -> None:
@@ -111,18 +114,28 @@ class OwnerFolder:
         line = json.dumps({"time": time, "kind": kind, "asker": asker, **fields}).encode() + b"\n"
         failure = StorageFailed("the owner cannot write to its folder, and gave no answer. Tell the owner")
         with self.lock:
-            if (descriptor := self._descriptor) is None or not (status := os.fstat(descriptor)).st_nlink:
+            if (descriptor := self._descriptor) is None or not self._unchanged(descriptor):
                 raise failure
+            size = self._size + len(line)
             try:
                 while line:
                     line = line[os.write(descriptor, line) :]
                 os.fsync(descriptor)
             except OSError as error:
                 try:
-                    os.ftruncate(descriptor, status.st_size)
+                    os.ftruncate(descriptor, self._size)
                 except OSError:
                     self._close()  # a further record would follow an incomplete line
                 raise failure from error
+            self._size = size
+
+    def _unchanged(self, descriptor: int) -> bool:
+        """Check that nobody has removed, replaced or extended the records, which would make the budget uncertain."""
+        try:
+            status = os.stat(self.path / RECORDS)
+            return os.path.samestat(status, os.fstat(descriptor)) and status.st_size == self._size
+        except OSError:
+            return False
 
     def store_output(self, asker: str, program: str, output: bytes, failure: str) -> str:
         """Store the result of a program, and return its random id. Raises `OSError`."""

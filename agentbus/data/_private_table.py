@@ -11,13 +11,15 @@ import io
 import os
 import re
 from collections import Counter
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import lru_cache, partial
+from typing import TextIO
 
 from ..tables import NOTHING, SHOWN, BadInput, Row, Table, cleaned, encoding_of
+from ..tables._table_reader import MAX_LINE
 from ._questions import NUMBER, Cells
 from ._terms import CategoryColumn, NumericColumn, Terms, folded
 
@@ -76,6 +78,7 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
         for row in table.rows():
             _add_person(people, row, person, table)
             texts = list(row.cells)
+            _check_quotes(row, table)
             for name, place, read in readers:
                 try:
                     cell, texts[place] = read(row.cells[place])
@@ -99,13 +102,14 @@ def read_entries(path: str | os.PathLike[str], column: str) -> list[str]:
     with _opened(path, [column]) as table:
         place = table.place(column)
         for row in table.rows():
+            _check_quotes(row, table)
             entry = cleaned(row.cells[place])
             if _ROUNDED.fullmatch(entry):
                 raise BadInput(
                     f"{table.name}, line {row.line}: {column} is {entry!r}, which a spreadsheet has rounded. Export "
                     "the column again as text"
                 )
-            if entry and entry != table.header[place]:  # joined files repeat their header
+            if entry and folded(entry) != folded(table.header[place]):  # joined files repeat their header
                 entries.append(entry)
     if entries and all(map(_WITH_ZERO.fullmatch, entries)):
         raise BadInput(f"{path}: {column} has whole numbers with decimals, such as {entries[0]!r}. Export it as text")
@@ -121,14 +125,27 @@ def _opened(path: str | os.PathLike[str], wanted: Sequence[str]) -> Generator[Ta
         with open(path, "rb") as file:
             encoding = encoding_of(file)
             file.seek(0)
-            with io.TextIOWrapper(file, encoding, newline="") as text:
-                yield Table(text, os.fspath(path), wanted)
+            guessed = encoding == "cp1252"
+            with io.TextIOWrapper(file, "latin-1" if guessed else encoding, newline="") as text:
+                yield Table(_decoded_lines(text) if guessed else text, os.fspath(path), wanted)
     except OSError as error:
         raise BadInput(f"cannot read {path}: {error.strerror or error}") from None
 
 
+def _decoded_lines(latin: TextIO) -> Iterator[str]:
+    """Decode each line on its own, so that one row in Windows-1252 does not change how rows in UTF-8 are read."""
+    for line in iter(partial(latin.readline, MAX_LINE + 1), ""):
+        raw = line.encode("latin-1")
+        try:
+            yield raw.decode()
+        except UnicodeDecodeError:
+            yield raw.decode("cp1252")
+
+
 def _add_person(people: dict[str, int], row: Row, place: int, table: Table) -> None:
     person, column = comparable(row.cells[place]), table.header[place]
+    if whole := _WITH_ZERO.fullmatch(person):  # Joined files may spell one person as 17 and as 17.0.
+        person = whole[1]
     if not person:
         problem = f"{column} is empty. Name the person, or delete the row"
     elif person == comparable(column):
@@ -140,6 +157,20 @@ def _add_person(people: dict[str, int], row: Row, place: int, table: Table) -> N
     else:
         return
     raise BadInput(f"{table.name}, line {row.line}: {problem}")
+
+
+def _check_quotes(row: Row, table: Table) -> None:
+    """Refuse a cell that contains other rows, because two stray quotation marks would hide all people between them."""
+    separators = len(table.header) - 1
+    for cell in row.cells:
+        if "\n" in cell and separators:
+            lines = cell.split("\n")
+            first, *whole, last = (line.count(table.separator) for line in lines)
+            if set(whole) == {separators} and first + last == separators:
+                raise BadInput(
+                    f"{table.name}, line {row.line - len(lines) + 1}: a quoted cell seems to contain the rows up to "
+                    f"line {row.line}. Remove the stray quotation marks, or the line breaks in the cell"
+                )
 
 
 def _reader(column: NumericColumn | CategoryColumn, mark: str) -> CellReader:

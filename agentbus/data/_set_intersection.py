@@ -3,6 +3,7 @@
 Both sides hash their entries to points of Ed25519, and draw a new secret for each question. The asker sends its points
 multiplied by its secret. The owner multiplies them by its own secret too, and adds its own points, multiplied by its
 secret and sorted. The asker multiplies those by its secret. A common entry then gives the same point in both lists.
+If the asker's list is the shorter one, the asker divides its own points by its secret instead, which is less work.
 
 Reference: Huberman, Franklin and Hogg, "Enhancing Privacy and Trust in Electronic Communities", 1999.
 """
@@ -13,6 +14,7 @@ import asyncio
 import hashlib
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import cache
 from importlib import import_module
 from typing import Any
 
@@ -30,12 +32,19 @@ _BATCH = 1000
 _DOMAIN = b"agentbus overlap v1\0"
 
 
+@cache
 def sodium() -> Any:
     """Import PyNaCl. Raises `ConfigurationError` if the extra is missing."""
     try:
         return import_module("nacl.bindings")
     except ModuleNotFoundError:
         raise ConfigurationError("PyNaCl is not installed. Run pip install 'agentbus-network[security]'") from None
+
+
+def point_of(entry: str) -> bytes:
+    """Hash an entry to a point."""
+    digest = hashlib.sha256(_DOMAIN + entry.encode(errors="surrogatepass")).digest()
+    return sodium().crypto_core_ed25519_from_uniform(digest)
 
 
 class Blinder:
@@ -58,6 +67,10 @@ class Blinder:
         """Multiply the other side's points by the secret. Raises `SchemaMismatch`."""
         return await self._in_batches(self._point, split(joined))
 
+    def invert(self) -> None:
+        """Replace the secret by its inverse, so that `points` undoes the earlier multiplications."""
+        self._secret = self._sodium.crypto_core_ed25519_scalar_invert(self._secret)
+
     async def _in_batches(self, function: Callable[[Any], bytes], items: Sequence[object]) -> list[bytes]:
         done: list[bytes] = []
         for start in range(0, len(items), _BATCH):
@@ -65,8 +78,7 @@ class Blinder:
         return done
 
     def _entry(self, entry: str) -> bytes:
-        digest = hashlib.sha256(_DOMAIN + entry.encode(errors="surrogatepass")).digest()
-        return self._point(self._sodium.crypto_core_ed25519_from_uniform(digest))
+        return self._point(point_of(entry))
 
     def _point(self, point: bytes) -> bytes:
         try:  # libsodium rejects points outside the prime-order subgroup
@@ -127,11 +139,18 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     offer = await node.request(DescribeData(), DataOffer, to=text("to", to), timeout_s=timeout_s)
     if offer.kind != "list":
         raise Refused(f"{to} has a {offer.kind}, not a list. agentbus data ls shows the owners")
-    if offer.budget:  # Otherwise this asker is not allowed, and the owner's refusal says so.
-        check_allowance(len(ours), offer.left, to)
+    if not offer.budget:
+        raise Refused(f"this node is not among the askers of {to}. Use a name that this owner has allowed")
+    check_allowance(len(ours), offer.left, to)
+    if not ours:
+        return set()
     request = AskOverlap(points=b"".join(await blinder.entries(list(ours))))
     reply = await node.request(request, OverlapPoints, to=to, timeout_s=timeout_s)
     if len(reply.asked) != len(ours) * POINT:
         raise SchemaMismatch(f"the answer of {to} does not fit the question")
-    theirs = set(await blinder.points(reply.owned))
-    return {entry for entry, point in zip(ours.values(), split(reply.asked), strict=True) if point in theirs}
+    if len(reply.asked) < len(reply.owned):
+        blinder.invert()
+        asked, owned = await blinder.points(reply.asked), set(split(reply.owned))
+    else:
+        asked, owned = split(reply.asked), set(await blinder.points(reply.owned))
+    return {entry for entry, point in zip(ours.values(), asked, strict=True) if point in owned}

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, ClassVar
 
 from .._validation import count, shown
-from ..agents._agent import Agent
+from ..agents._agent import Agent, kept
 from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
@@ -82,8 +82,9 @@ class TableOwner(Agent):
         if min(count("fuel", fuel), count("memory", memory)) < 1:
             raise ConfigurationError(f"fuel={fuel} or memory={memory} is too small. Use whole numbers above 0")
         self._terms = terms
-        self._folder = OwnerFolder(folder, new=new)
-        self._table = read_table(table, terms)
+        # A restart must not read the table again, because its errors quote cells and would reach the realm's history.
+        self._folder = kept(self, "folder", lambda: OwnerFolder(folder, new=new))
+        self._table = kept(self, "table", lambda: read_table(table, terms))
         opendp()
         self._fingerprint = _fingerprint(terms)
         self._spent = 0

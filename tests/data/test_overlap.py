@@ -3,6 +3,7 @@
 import pytest
 
 from agentbus import Node, Refused
+from agentbus.agents._agent import renew
 from agentbus.data import ListOwner, overlap
 from agentbus.data._codec import AskOverlap, OverlapPoints
 from agentbus.data._set_intersection import split
@@ -51,6 +52,16 @@ async def test_each_question_has_new_secrets_and_invalid_questions_are_refused(t
                 await overlap(node, entries, to="bank")
         with pytest.raises(Refused, match="not among the askers"):
             await overlap(stranger, ["DE01"], to="bank")
+        with pytest.raises(Refused, match="not among the askers"):
+            await stranger.request(AskOverlap(), OverlapPoints, to="bank")
+
+
+async def test_a_short_list_is_compared_with_the_list_that_a_restarted_agent_has_kept(tmp_path):
+    agent = list_owner(tmp_path)
+    (tmp_path / "list.csv").write_text("iban\n1.23457E+15\n")
+    renew(agent)
+    async with Node("memory://data", name="bank", agents=[agent]), asker(tmp_path) as node:
+        assert await overlap(node, ["DE09", "de03"], to="bank") == {"de03"}
 
 
 async def test_lists_may_be_larger_than_one_message(tmp_path):

@@ -8,7 +8,8 @@ from math import log
 
 import pytest
 
-from agentbus import AllFailed, NoResponders, Refused
+from agentbus import AllFailed, Node, NoResponders, Refused
+from agentbus.agents._agent import renew
 from agentbus.data import Count, Histogram, Mean, Sum, _table_owner, ask
 from agentbus.data._codec import AskStatistic, NoisyNumbers, write_columns
 from agentbus.data._noise import margin_factor, scales
@@ -173,12 +174,29 @@ async def test_an_owner_that_leaves_during_a_question_is_a_failure(tmp_path, mon
     assert (result.value, result.owners, list(result.failures)) == (5, ["north"], ["south"])
 
 
-async def test_no_answer_leaves_without_its_record(tmp_path):
+@pytest.mark.parametrize(
+    "change",
+    [os.unlink, lambda file: file.rename(file.with_suffix(".old")), lambda file: file.write_text(file.read_text() * 2)],
+    ids=["deleted", "moved", "extended"],
+)
+async def test_no_answer_leaves_without_its_record(tmp_path, change):
     async with owner(tmp_path), asker(tmp_path) as node:
-        os.unlink(tmp_path / "north" / "records.jsonl")
+        change(tmp_path / "north" / "records.jsonl")
         for _ in range(2):
             with pytest.raises(StorageFailed, match="gave no answer"):
                 await ask(node, Count(), epsilon=1, to="north")
+
+
+async def test_a_restarted_agent_neither_reads_the_table_again_nor_begins_a_second_budget(tmp_path):
+    agent = table_owner(tmp_path)
+    (tmp_path / "north.csv").write_text("id,age,stage,sex\n1,secret,1,f\n")
+    renew(agent)
+    async with Node("memory://data", name="north", agents=[agent]), asker(tmp_path) as node:
+        assert (await ask(node, Count(), epsilon=EXACT, to="north")).value == 5
+    os.unlink(tmp_path / "north" / "records.jsonl")
+    renew(agent)
+    with pytest.raises(AgentStopped, match="spent budget is unknown"):
+        await Node("memory://data", name="north", agents=[agent]).start()
 
 
 async def test_a_folder_must_be_known_intact_and_unused(tmp_path):

@@ -51,6 +51,8 @@ def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
         ("id;pay;town\n1;2.5;\n", {"decimal": ","}, "not a number with the decimal mark ','"),
         ("id,pay,town\n1,inf,\n", {}, "pay is 'inf', which is not a number"),
         ("id,pay,town\na1,1,\nA 1,2,\n", {}, "line 3: id 'A 1' is also in line 2"),
+        ("id,pay,town\n17,1,\n17.0,2,\n", {}, "line 3: id '17.0' is also in line 2"),
+        ('id,pay,town\n1,1,"\n2,2,Köln\n3,3,"\n', {}, "line 2: a quoted cell.*up to line 4"),
         ("id,pay,town\n,1,\n", {}, "id is empty"),
         ("id,pay,town\n1,1,\nTotal,1,\n", {}, "summary"),
         ("id,pay,town\n1,1,\nid,pay,town\n", {}, "header is repeated"),
@@ -62,6 +64,14 @@ def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
 def test_a_bad_table_is_refused_with_its_cause(tmp_path, content, changes, cause):
     with pytest.raises(BadInput, match=cause):
         read(tmp_path, content, **changes)
+
+
+def test_a_row_in_another_encoding_does_not_change_the_other_rows(tmp_path):
+    assert read(tmp_path, CLEAN.encode() + "4,1,Köln\n".encode("cp1252")).cells["town"] == [0, 1, None, 0]
+
+
+def test_a_cell_may_have_several_lines(tmp_path):
+    assert read(tmp_path, 'id,pay,town,note\n1,1,,"one\ntwo, three, four, five\nsix"\n2,2,,\n').cells["pay"] == [2, 4]
 
 
 def test_the_owner_is_warned_of_cells_that_are_left_out(tmp_path):
