@@ -213,10 +213,18 @@ class SiteNetwork:
         process.kill()
         process.wait()
 
-    def identity(self, name: str, *, role: str = "agent", valid_s: int = 3600, jobs: Sequence[str] = ()) -> Identity:
+    def identity(
+        self,
+        name: str,
+        *,
+        role: str = "agent",
+        valid_s: int = 3600,
+        jobs: Sequence[str] = (),
+        names: Sequence[str] = ("*",),
+    ) -> Identity:
         """Enroll a node by hand, and return its identity. The file is ``NAME.id`` in the folder."""
         pair, path = KeyPair.create(), self.folder / f"{name}.id"
-        wanted = Wanted(key=pair.key, node=name, role=role, names=("*",), jobs=tuple(jobs))
+        wanted = Wanted(key=pair.key, node=name, role=role, names=tuple(names), jobs=tuple(jobs))
         RealmFolder(self.folder).enroll(pair, wanted, int(time.time()), valid_s).save(path)
         return Identity.load(path)
 

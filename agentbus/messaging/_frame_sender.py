@@ -35,8 +35,8 @@ class BusCounters:
         frames_sent, frames_received: Frames, including the messages of plain clients.
         messages_sent: Messages in the frames that were sent.
         malformed: Incoming messages that were not a frame of a known version, or that the guard refused.
-        lost: Messages that could not be sent after the sender's call had returned, and incoming large messages that
-            could not be fetched.
+        lost: Messages that could not be sent after the sender's call had returned, incoming large messages that
+            could not be fetched, and durable events that the outbox of a hub or a site dropped before they were copied.
         unheard: Messages that were sent to an agent that is not running.
     """
 

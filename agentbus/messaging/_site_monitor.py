@@ -136,7 +136,8 @@ class SiteMonitor:
             self._log.warning(
                 "the hub does not copy the durable events of this site, so they wait in its outbox",
                 site=place.domain,
-                remedy=f"run `agentbus site add DIR {place.domain}` while the hub is running",
+                remedy=f"run `agentbus site add DIR {place.domain} --update` while the hub is running. If the site was "
+                "removed, leave out --update",
             )
         return None
 

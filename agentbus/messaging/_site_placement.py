@@ -109,6 +109,14 @@ async def hub_transport(transport: Transport, realm: str) -> Transport:
     return transport if hub is None else in_domain(transport, hub)
 
 
+def hub_storage_hint(transport: Transport) -> str:
+    """Return a sentence to append to errors of a service whose data is at the hub. It is empty except at a site."""
+    domain = site_of(transport)
+    if domain == HUB or not getattr(transport, "server_name", "").endswith(f"@{HUB}"):
+        return ""
+    return f". Site {domain!r} needs the uplink to reach the hub's storage. Check the uplink with `agentbus site ls`"
+
+
 def cut_off_hint(transport: Transport) -> str:
     """Return a sentence for errors about an agent that may be at another place. It is empty without a domain."""
     domain = site_of(transport)

@@ -75,7 +75,7 @@ OF_NODE = {
     "frames_received": ("received_frames", "Frames that the node received."),
     "messages_sent": ("sent_messages", "Messages that the node sent."),
     "malformed": ("malformed_frames", "Frames that could not be decoded or verified."),
-    "lost": ("lost_messages", "Live messages that could not be sent."),
+    "lost": ("lost_messages", "Live messages that could not be sent, and durable events that an outbox dropped."),
     "unconfirmed": ("unconfirmed_messages", "Live messages that may have been lost with a connection."),
     "unhandled": ("unhandled_messages", "Messages for which there was no agent or behavior."),
     "coalesced": ("coalesced_messages", "Messages that reached a queue group in a shared frame."),

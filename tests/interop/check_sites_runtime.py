@@ -6,22 +6,29 @@ import shutil
 import subprocess
 from dataclasses import replace
 
+import numpy as np
 import pytest
 from structlog.testing import capture_logs
 
 import agentbus.conversations.sessions  # noqa: F401 - on a busy machine, the import would outlast a request
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import AgentBusError, NoResponders, StorageFailed
+from agentbus.learning import Federation, Learner, Update
+from agentbus.ledger import COSIGNATURE, Ed25519, Folder, InBucket, Key, Witness
+from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.messaging._durable_streams import content_spec
 from agentbus.messaging._site_placement import Placement
 from agentbus.messaging._site_setup import set_up_streams
 from agentbus.messaging._site_streams import content_pair
+from agentbus.security import KeyPair
+from agentbus.sharding import Journal, ShardJob, ShardWorker, collect, local
 from agentbus.storage import Bucket
 from agentbus.storage.leases._leader_election import open_election_bucket
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
 from agentbus.transports.embedded._guardian_launcher import find_server
-from bench.site_network import SiteNetwork, until
+from agentbus.votes import Charter, Clerk, Voter, propose, votes
+from bench.site_network import PatientNode, SiteNetwork, until
 from tests.messaging.test_sites import Note, Reader, Writer, copying
 
 
@@ -36,6 +43,34 @@ class Seats(Agent):
     @rpc(Note, Note, key=lambda note: note.text, key_scope="realm")
     async def book(self, note: Note, ctx: Context) -> Note:
         return note
+
+
+class Sums(ShardWorker):
+    def begin(self, shard):
+        return [0]
+
+    def step(self, state, batch):
+        state[0] += int(batch)
+        return b"%d" % state[0]
+
+    def snapshot(self, state):
+        return b"%d" % state[0]
+
+    def restore(self, data):
+        return [int(data)]
+
+
+class Adder(Learner):
+    federation = "adding"
+
+    def fit(self, weights, plan):
+        return Update([weights[0] + 1], samples=1)
+
+
+class Member(Voter):
+    @votes(Note)
+    async def opinion(self, proposal: Note, ctx: Context) -> bool:
+        return True
 
 
 def said(logs, words):
@@ -206,3 +241,54 @@ async def test_a_site_with_identities_has_large_events_turns_sessions_locks_and_
         await admin.dead_letters.retry((await admin.dead_letters.ls())[0].number)
         await until(lambda: heard)
     assert heard == [("till", "scan", 2_000_000, 1)]
+
+
+@pytest.mark.parametrize("secure", [False, True])
+async def test_a_ledger_a_sharded_job_a_clerk_and_a_coordinator_at_a_site_continue_after_an_outage(tmp_path, secure):
+    job, key = ShardJob(name="sums", shards=1), KeyPair.create()
+    log_key, witness_key = Ed25519("city/decisions"), Ed25519("city/witness")
+    witnesses = {"witness": Key.of(witness_key, COSIGNATURE)}
+    charter = Charter("city", members={"member": key.public}, needed=1, log=Key.of(log_key), witnesses=witnesses)
+    agents = {
+        "ledger": EscrowLedger(issuer="bank"),
+        "sums": Sums(job, config=local()),
+        "adder": Adder(),
+        "witness": Witness(Folder(tmp_path / "witness"), witness_key, logs=[charter.log]),
+        "clerk": Clerk(charter, InBucket("decisions", under="clerk"), log_key),
+        "member": Member(charter, key),
+    }
+    options = ("--escrow", "escrow", "--job", "sums", "--bucket", "decisions=>")
+    async with SiteNetwork(tmp_path / "realm", secure=secure, realm_options=options) as network:
+        who = (
+            {"identity": network.identity("bank", jobs=["sums"], names=[*agents, "escrow", "adding"])}
+            if secure
+            else {"name": "bank"}
+        )
+        async with PatientNode(network.url("north"), agents=agents, **who) as bank:
+            escrow, journal = EscrowClient(bank, timeout_s=60), Journal(bank.transport, "default", job)
+            federation = Federation(bank, [np.zeros(1)], name="adding")
+
+            async def is_complete():
+                return (await collect(bank.transport, job)).complete
+
+            async def work(number):
+                await escrow.transfer(f"pays-{number}", "bank", "alice", 10)
+                await journal.put(0, b"5", message_id=str(number))
+                await until(is_complete, poll_s=0.25)
+                assert (await propose(bank, charter, Note(text=str(number)), key=key, deadline_s=60)).number == number
+                async for _ in federation.rounds(number + 1):
+                    pass
+
+            await escrow.open("opens", "alice")
+            await journal.ensure()
+            await work(0)
+            network.uplinks["north"].cut()
+            with pytest.raises(StorageFailed, match="'north' needs the uplink"):
+                await journal.put(0, b"100", message_id="offline")
+            network.uplinks["north"].restore()
+            await network.linked("north")
+            await work(1)
+            result = await audit(bank.transport)
+            assert (result.sound, result.issued) == (True, 20)
+            assert list((await collect(bank.transport, job)).results()) == [b"5", b"10"]
+            assert federation.weights[0][0] == 3

@@ -8,13 +8,17 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Message, Node, on, rpc
-from agentbus.errors import ConfigurationError, Conflict
+from agentbus.errors import ConfigurationError, Conflict, DeadlineExceeded
+from agentbus.market import EscrowClient, EscrowLedger, audit
+from agentbus.messaging import _site_monitor
 from agentbus.messaging._realm_event_history import follow_history
 from agentbus.messaging._site_placement import Placement
 from agentbus.messaging._site_setup import set_up_streams
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
-from bench.site_network import SiteNetwork, until
+from agentbus.testing._nats_cluster import free_ports
+from agentbus.transport import StreamLimits
+from bench.site_network import HOST, PatientNode, SiteNetwork, Uplink, until
 
 
 class Note(Message, package="sitetest"):
@@ -136,6 +140,75 @@ async def test_a_lost_log_is_created_again_with_its_sources(network):
         await until(lambda: {each[1] for each in heard} == {"till", "office"})
         log = await till.transport.stream_layout(till.streams.log)
     assert (log.subjects, set(log.sources)) == ((), {"", "hub"})
+
+
+async def test_a_ledger_is_audited_from_a_site_and_its_client_names_the_uplink(network):
+    async with network.node("north", "bank", agents={"ledger": EscrowLedger(issuer="bank")}) as bank:
+        escrow = EscrowClient(bank, timeout_s=60)
+        await escrow.open("opens", "alice")
+        await escrow.transfer("pays", "bank", "alice", 10)
+        result = await audit(bank.transport)
+        assert (result.sound, result.issued) == (True, 10)
+        network.uplinks["north"].cut()
+        with pytest.raises(DeadlineExceeded, match="'north' needs the uplink"):
+            await EscrowClient(bank, timeout_s=0.1).transfer("offline", "bank", "alice", 10)
+        network.uplinks["north"].restore()
+
+
+async def test_an_update_extends_the_retention_of_a_running_site(network):
+    await network.add("north", "--update", "--alone", "30d")
+    async with network.connection("north") as north:
+        for kind in ("out", "log", "content_out", "content"):
+            assert (await north.stream_state(f"agentbus_default_{kind}")).limits.max_age_s >= 60 * 86400
+
+
+async def test_the_hub_counts_the_events_that_it_drops_while_a_site_is_offline(network, monkeypatch):
+    monkeypatch.setattr(_site_monitor, "CHECK_S", 0.05)
+    with capture_logs() as logs:
+        async with network.node("hub", "office", durable=StreamLimits(max_messages=10, shrink=True)) as office:
+            for _ in range(5):
+                stored = await office.publish(Note(text="copied"), durable=True)
+
+            async def noted():
+                position = await office.transport.last(office.streams.seen, "default.seen.office.copied")
+                return position is not None and str(stored.sequence).encode() in position.body
+
+            await office.streams.ensure_seen()
+            await until(noted)
+            network.uplinks["north"].cut()
+            for _ in range(30):
+                await office.publish(Note(text="waiting"), durable=True)
+            await until(lambda: office.statistics().lost >= 20)
+            assert office.statistics().lost == 20
+    drops = [line for line in logs if "the outbox dropped" in line["event"]]
+    assert ({line["to"] for line in drops}, sum(line["lost"] for line in drops)) == ({"north"}, 20)
+
+
+async def test_a_node_probes_after_a_reconnect_and_then_periodically(tmp_path, monkeypatch):
+    monkeypatch.setattr(_site_monitor, "ANSWER_S", 0.01)
+    monkeypatch.setattr(_site_monitor, "PROBE_S", 3600.0)
+    probes = []
+    async with SiteNetwork(tmp_path, sites=()) as network, network.connection("hub") as observer:
+        observer.subscribe("default.log.probe", lambda *message: probes.append(message))
+        await observer.flush()
+        proxy = Uplink(*free_ports(1), int(network.url("hub").rpartition(":")[2]))
+        await proxy.open()
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(proxy.close)
+            node = await stack.enter_async_context(PatientNode(f"nats://{HOST}:{proxy.port}"))
+            await node.streams.ensure()
+            await until(lambda: probes)
+            proxy.cut()
+            await until(lambda: not node.transport.connected)
+            await observer.flush()
+            before = len(probes)
+            proxy.restore()
+            await until(lambda: len(probes) > before)
+
+            monkeypatch.setattr(_site_monitor, "PROBE_S", 0.05)
+            await node.publish(Note(text="first"), durable=True)  # Its probe ends the long pause.
+            await until(lambda: len(probes) > before + 5)
+        assert (await observer.stream_state("agentbus_default_out")).messages == 1
 
 
 async def test_without_sites_the_site_is_empty_and_no_other_can_be_named():

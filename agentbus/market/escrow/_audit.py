@@ -10,6 +10,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from ...errors import StorageFailed
+from ...messaging._site_placement import hub_transport
 from ...transports._interface import Transport
 from ._codec import read_record
 from ._model import (
@@ -177,6 +178,7 @@ async def audit(
         StorageFailed: The stream did not respond, or kept receiving messages until the timeout.
     """
     bucket = await open_ledger(transport, ledger, realm=realm, config=config or EscrowConfig())
+    transport = await hub_transport(transport, realm)
     auditor, seen = Auditor(), 0
     everything = f"$KV.{bucket.name}.>"
     try:

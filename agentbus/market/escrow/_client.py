@@ -25,6 +25,7 @@ from ...errors import (
     StorageFailed,
     TooFewReplies,
 )
+from ...messaging._site_placement import hub_storage_hint
 from .._model import Reason, Refusal
 from ._codec import (
     EscrowAnswer,
@@ -208,6 +209,8 @@ class EscrowClient:
         remedy = "repeat the call with the same id"
         if not answered:
             remedy = f"check that an EscrowLedger of that name is hosted in this realm, then {remedy}"
+        if transport := getattr(self._speaker, "transport", None):
+            remedy += hub_storage_hint(transport)
         raise DeadlineExceeded(f"ledger {self.ledger!r}: no answer to {what} in {self.timeout_s:g} s ({why}): {remedy}")
 
     async def _find(self, timeout_s: float) -> str:

@@ -25,7 +25,7 @@ from ..._common_options import tell
 from ..._error_output import UsageError
 from ..._output import note
 from ._plain_folder import PlainSiteFolder
-from ._status import uplink_status
+from ._status import reaches, uplink_status
 from ._store_seeding import START_S, offline_server
 
 if TYPE_CHECKING:
@@ -71,12 +71,15 @@ async def add(arguments: Namespace) -> None:
         check_site_name(name, hub.sites)
     options, home = _options(arguments, hub, known), hub.folder / "sites" / name
     hub.write_site(name, {**options, "pending": True})
-    if not (home / "jetstream").exists():  # Otherwise the site's server may be running in this folder.
+    is_new = not (home / "jetstream").exists()
+    if is_new:  # Otherwise the site's server may be running in this folder.
         async with offline_server(home) as address, hub.connect(address, START_S) as transport:
             await hub.set_up_site(transport, name)
     try:
         async with hub.connect(arguments.url or "", CONNECT_S) as transport:
             await _set_sources(transport, hub, hub.sites)
+            if not is_new:
+                await _update_site(transport, hub, name)
     except NotConnected as error:
         if isinstance(hub, PlainSiteFolder):
             again = shell_command("agentbus", "site", "add", hub.folder, name)
@@ -170,6 +173,20 @@ async def _set_sources(transport: Transport, hub: SiteFolder, sites: Iterable[st
     age_s = site_limits(max((hub.sites[name]["alone_s"] for name in names), default=0)).max_age_s
     limits = StreamLimits(max_age_s=age_s, replicas=default(3 if len(hub.servers) >= 3 else 1))
     await set_up_streams(transport, hub.realm, Placement(HUB, sites=names), limits)
+
+
+async def _update_site(transport: Transport, hub: SiteFolder, name: str) -> None:
+    """Apply a site's options to its existing streams, over the uplink. With identities, the enroller does this."""
+    if not isinstance(hub, PlainSiteFolder):
+        return
+    if await reaches(transport, hub.realm, name):
+        await hub.set_up_site(transport, name)
+    else:
+        again = shell_command("agentbus", "site", "add", hub.folder, name, "--update")
+        note(
+            f"Site {name!r} is not reachable, so its streams keep their retention time. If you have changed --alone, "
+            f"run this when the uplink is up: {again}"
+        )
 
 
 async def _check_drained(transport: Transport, realm: str, site: str) -> None:

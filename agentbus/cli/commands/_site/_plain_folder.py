@@ -110,7 +110,7 @@ class PlainSiteFolder:
             await transport.close()
 
     async def set_up_site(self, transport: Transport, name: str) -> None:
-        """Create a site's streams on its own server."""
+        """Create or update a site's streams, through a transport at the site or at the hub."""
         await set_up_streams(transport, self.realm, Placement(name), site_limits(self.sites[name]["alone_s"]))
 
     def _save(self) -> None:
