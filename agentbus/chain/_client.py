@@ -15,7 +15,7 @@ from functools import cache
 from importlib.resources import files
 from itertools import count
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .._backoff import backoff_s
 from .._validation import check_duration, real, shown
@@ -24,7 +24,6 @@ from ..hire._model import check_amount
 
 if TYPE_CHECKING:
     from ._account_key import AccountKey
-    from ._libraries import AsyncBaseProvider
 
 # pyright: reportPrivateUsage=false
 
@@ -65,6 +64,12 @@ class SignedTransaction:
     offered: bool = False
 
 
+class Web3Provider(Protocol):
+    """Stands for ``AsyncBaseProvider`` of web3.py in annotations, so that reading them does not import web3.py."""
+
+    async def make_request(self, method: Any, params: Any) -> Any: ...
+
+
 class Chain:
     """A client of an EVM chain. Creating the first one imports web3.py, which takes about two seconds.
 
@@ -81,7 +86,7 @@ class Chain:
 
     def __init__(
         self,
-        url: str | AsyncBaseProvider,
+        url: str | Web3Provider,
         *,
         key: str | os.PathLike[str] | None = None,
         chain_id: int | None = None,

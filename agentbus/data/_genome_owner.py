@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import ClassVar
 
 from .._validation import count, text
-from ..agents._agent import Agent
+from ..agents._agent import Agent, kept
 from ..agents._decorators import on_start, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError, Refused
@@ -41,7 +41,7 @@ class GenomeOwner(Agent):
     def __init__(
         self, file: str | os.PathLike[str], *, assembly: str, askers: Iterable[str], least: int = LEAST
     ) -> None:
-        self._askers = asker_names(askers)
+        self._askers = kept(self, "askers", lambda: asker_names(askers))
         if not self._askers:
             raise ConfigurationError('askers is empty. Name who may ask, as in askers=["beacon"]')
         self._assembly = text("assembly", assembly).strip()
@@ -49,7 +49,8 @@ class GenomeOwner(Agent):
             raise ConfigurationError("the assembly is empty. Name the file's reference genome, such as GRCh37")
         if count("least", least) < 1:
             raise ConfigurationError(f"least={least} is invalid. Use a number of samples above 0")
-        self._alleles = read_alleles(file, least, self._assembly)
+        # A restart must not read the file again, because its errors quote lines and would reach the realm's history.
+        self._alleles = kept(self, "alleles", lambda: read_alleles(file, least, self._assembly))
 
     @on_start
     async def warn(self, ctx: Context) -> None:

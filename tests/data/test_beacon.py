@@ -10,6 +10,7 @@ import aiohttp
 import pytest
 
 from agentbus import Agent, Node, Refused, rpc
+from agentbus.agents._agent import renew
 from agentbus.cli import main
 from agentbus.data import Beacon, GenomeOwner
 from agentbus.data._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
@@ -149,6 +150,14 @@ async def test_the_beacon_answers_get_and_post_for_all_owners(tmp_path):
             assert await outcome(session.post("/g_variants", json=body)) is exists
         async with session.get("/info") as response:
             assert (await response.json())["response"]["id"] == "org.example.beacon"
+
+
+async def test_a_restarted_owner_does_not_read_its_file_again(tmp_path):
+    north = owner(tmp_path, "2 100 C A 0/1")
+    (tmp_path / "cohort.vcf").write_text("secret")
+    renew(north)
+    async with client_of({"north": north}) as session:
+        assert await get(session) is True
 
 
 async def test_other_questions_get_the_error_response(tmp_path):
