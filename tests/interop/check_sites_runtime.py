@@ -12,6 +12,8 @@ from structlog.testing import capture_logs
 
 import agentbus.conversations.sessions  # noqa: F401 - on a busy machine, the import would outlast a request
 from agentbus import Agent, Context, Node, rpc
+from agentbus.cli.commands._site._realm_folder import RealmSiteFolder
+from agentbus.cli.commands._site._store_seeding import offline_server
 from agentbus.errors import AgentBusError, NoResponders, StorageFailed
 from agentbus.learning import Federation, Learner, Update
 from agentbus.ledger import COSIGNATURE, Ed25519, Folder, InBucket, Key, Witness
@@ -292,3 +294,25 @@ async def test_a_ledger_a_sharded_job_a_clerk_and_a_coordinator_at_a_site_contin
             assert (result.sound, result.issued) == (True, 20)
             assert list((await collect(bank.transport, job)).results()) == [b"5", b"10"]
             assert federation.weights[0][0] == 3
+
+
+async def test_a_site_of_a_cluster_has_its_streams_after_an_interrupted_first_attempt(tmp_path, monkeypatch):
+    network = SiteNetwork(tmp_path, sites=(), secure=True)
+    port, uplink = free_ports(2)
+    await network.command("realm", "init", tmp_path, "--name", "default", "--cluster", 3, "--port", port)
+    await network.command("site", "init", tmp_path, "--hub", f"127.0.0.1:{uplink}")
+
+    async def interrupt(*_):
+        raise StorageFailed("interrupted")
+
+    add = ("site", "add", tmp_path, "north", "--url", f"tls://127.0.0.1:{port}")  # The hub is down.
+    with monkeypatch.context() as patch:
+        patch.setattr(RealmSiteFolder, "set_up_site", interrupt)
+        with pytest.raises(StorageFailed, match="interrupted"):
+            await network.command(*add)
+    await network.command(*add, "--update")
+    async with (
+        offline_server(network.home("north")) as address,
+        PatientNode(f"tls://{address}", identity=network.identity("till")) as till,
+    ):
+        assert (await till.publish(Note(text="sale"), durable=True)).stream == "agentbus_default_out"

@@ -65,7 +65,7 @@ def create(
     folder = Path(folder)
     if (folder / REALM).exists():
         raise ConfigurationError(f"{folder} holds a realm already, which is not overwritten. Choose another folder.")
-    if not 1 <= servers <= 9:
+    if not 1 <= servers <= server_files.MAX_SERVERS:
         raise ConfigurationError("a realm has 1 to 9 servers")
     each = hosts_of_servers(hosts, servers)
     for name in ("", "offline", "servers", "servers/tls", "enroller", "enroller/roles"):

@@ -21,6 +21,8 @@ _PINGS = {"ping_interval": "2s", "ping_max": 2}
 default of half a minute, so that its clients can be reached on other servers."""
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 _SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")
+MAX_SERVERS = 9
+"""The size of the largest cluster."""
 ACCOUNTS = "accounts.conf"
 """The part of a configuration that the operator's commands change: operator and accounts."""
 
@@ -200,12 +202,15 @@ def as_site(hub_text: str, name: str, listen: str, port: int, remotes: Sequence[
     """Return the configuration of a site's server. It has the hub's limits, and reads only files in its own folder."""
     hub = _settings(hub_text)
     own_files = {"cert_file": "tls/server.pem", "key_file": "tls/server.key", "ca_file": "tls/ca.pem"}
+    # A server disables JetStream for an account whose limit exceeds its own. The account's limit counts the space of
+    # all the hub's servers, and the hub may become a cluster while the site runs.
+    room = hub["jetstream"]["max_file_store"] * MAX_SERVERS
     settings = {
         "server_name": server_name(name),
         "host": listen,
         "port": port,
         "tls": {**hub["tls"], **own_files},
-        "jetstream": {**hub["jetstream"], "store_dir": "./jetstream", "domain": name},
+        "jetstream": {**hub["jetstream"], "store_dir": "./jetstream", "max_file_store": room, "domain": name},
         **{word: hub[word] for word in _SHARED_WITH_SITES if word in hub},
         "leafnodes": {"remotes": list(remotes)},
         **PINGS,

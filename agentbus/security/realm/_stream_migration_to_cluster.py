@@ -28,7 +28,7 @@ from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, write_secret
 from .._nkeys import KeyPair
 from ._operator_folder import RealmFolder
-from ._server_config import listens
+from ._server_config import MAX_SERVERS, listens
 from ._server_process import end_with_parent
 from ._state_file import read_state
 
@@ -297,7 +297,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
         raise ConfigurationError(
             f"the realm has {realm.state.servers} servers. Only a single server can become a cluster."
         )
-    if not 2 <= servers <= 9:
+    if not 2 <= servers <= MAX_SERVERS:
         raise ConfigurationError("a cluster has 2 to 9 servers, and 3 are recommended")
     realm.check_growth(servers, hosts)  # Fail before any data is moved.
     path = realm.server() / "server.conf"

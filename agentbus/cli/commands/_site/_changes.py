@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from argparse import Namespace
 from collections.abc import Iterable
 from itertools import count
@@ -73,8 +74,7 @@ async def add(arguments: Namespace) -> None:
     hub.write_site(name, {**options, "pending": True})
     is_new = not (home / "jetstream").exists()
     if is_new:  # Otherwise the site's server may be running in this folder.
-        async with offline_server(home) as address, hub.connect(address, START_S) as transport:
-            await hub.set_up_site(transport, name)
+        await _seed(hub, name, home)
     try:
         async with hub.connect(arguments.url or "", CONNECT_S) as transport:
             await _set_sources(transport, hub, hub.sites)
@@ -173,6 +173,16 @@ async def _set_sources(transport: Transport, hub: SiteFolder, sites: Iterable[st
     age_s = site_limits(max((hub.sites[name]["alone_s"] for name in names), default=0)).max_age_s
     limits = StreamLimits(max_age_s=age_s, replicas=default(3 if len(hub.servers) >= 3 else 1))
     await set_up_streams(transport, hub.realm, Placement(HUB, sites=names), limits)
+
+
+async def _seed(hub: SiteFolder, name: str, home: Path) -> None:
+    """Create a new site's streams in its folder. After a failure, the next attempt must find no store there."""
+    try:
+        async with offline_server(home) as address, hub.connect(address, START_S) as transport:
+            await hub.set_up_site(transport, name)
+    except BaseException:
+        shutil.rmtree(home / "jetstream", ignore_errors=True)
+        raise
 
 
 async def _update_site(transport: Transport, hub: SiteFolder, name: str) -> None:
