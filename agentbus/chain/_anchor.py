@@ -41,7 +41,7 @@ class AnchoredRoot:
     def conflict(self, checkpoint: Checkpoint, proof: list[bytes]) -> str | None:
         """Return why a checkpoint does not continue the anchored log, or None if it does."""
         if self.origin != origin_hash(checkpoint):
-            return f"the contract anchors another log than {checkpoint.origin!r}"
+            return f"the contract anchors another log, not {checkpoint.origin!r}"
         if checkpoint.size < self.size:
             return f"the chain has anchored {self.size} records, but the log has only {checkpoint.size}"
         if not verify_consistency(self.size, checkpoint.size, self.root, checkpoint.root, proof):
@@ -75,15 +75,15 @@ class Anchor(Agent):
         ledger: The log, which runs on the same node.
         chain: A client with the key that has deployed the contract.
         address: The contract's address.
-        every_s: Seconds between two anchors.
+        every_s: The interval at which the log is anchored, in seconds.
 
     Attributes:
         size: The number of anchored records, as last seen on the chain.
         failure: The error of the latest periodic attempt, or None if it succeeded.
 
     Raises:
-        ConfigurationError: An argument is invalid. A wrong chain, contract or key prevents the start, if the chain
-            answers within two seconds.
+        ConfigurationError: An argument is invalid. The agent also fails to start if the chain, the contract or the key
+            is wrong, provided that the chain answers within two seconds.
     """
 
     def __init__(self, ledger: Ledger, chain: Chain, address: str, *, every_s: float = 3600.0) -> None:

@@ -77,8 +77,8 @@ class Chain:
         url: The HTTP URL of the chain's JSON-RPC endpoint, or an asynchronous provider of web3.py.
         key: A file with the account's private key, as 64 hexadecimal digits. Without a key, the client can only read.
         chain_id: The id that the chain must have. By default, the first id that the endpoint reports is kept.
-        confirmations: The number of blocks, including its own, after which a transaction counts.
-        timeout_s: How long to wait for a transaction to count.
+        confirmations: The number of blocks that must confirm a transaction, including the block that contains it.
+        timeout_s: How long to wait for a transaction to be confirmed.
 
     Raises:
         ConfigurationError: An argument or the key file is invalid, or the extra ``chain`` is not installed.
@@ -113,7 +113,7 @@ class Chain:
         return self._key.address
 
     async def id(self) -> int:
-        """Return the chain's id. Raises `ConfigurationError` if the endpoint serves another chain than expected."""
+        """Return the chain's id. Raises `ConfigurationError` if the endpoint serves an unexpected chain."""
         found: int = await self._rpc.ask(self._eth.chain_id)
         if self._id not in (None, found):
             raise ConfigurationError(f"{self._rpc.name} serves chain {found}, not chain {self._id}. Check the URL")

@@ -42,9 +42,9 @@ class ChainPayments:
         folder: Where the seller stores the newest totals, so that it can collect them after a crash. The default is
             the path of the key file with ``.tabs`` appended. A buyer stores nothing.
         lasts_s: How long the buyer's coins stay locked at most. It must be more than two minutes.
-        reserve_s: The least time that the seller keeps for collecting before a tab expires. Set it above the longest
-            outage that the seller must survive. Tabs with less time are refused.
-        tick_wei: The worth of one tick in wei, which must be the same on both sides.
+        reserve_s: The minimum time that the seller reserves for collecting before a tab expires. Set it above the
+            longest outage that the seller must survive. Tabs that expire sooner are refused.
+        tick_wei: The value of one tick (the unit of prices) in wei, which must be the same on both sides.
 
     Raises:
         ConfigurationError: An argument is invalid, or `chain` has no key.

@@ -1,4 +1,4 @@
-"""Signed votes with one history, for networks that must decide without a central server (extra ``security``).
+"""Signed votes and a shared log of decisions, for networks without a central server (extra ``security``).
 
 * A `Charter` names the members, the rule, the log and its witnesses.
 * A `Clerk` collects the votes, and appends accepted proposals to an audit log.

@@ -41,13 +41,13 @@ class Charter:
     Args:
         name: The group's name.
         members: Maps each member's name to its public key, which is `KeyPair.public`. There may be 1,000 members.
-        needed: The weight of the yes votes that accept a proposal.
+        needed: The total weight of yes votes that a proposal needs to be accepted.
         log: The key of the clerk's log, ``Key.of(log_key)``.
         witnesses: Maps the name of each `Witness` agent to ``Key.of(signer, COSIGNATURE)``. More than two thirds of the
             witnesses must cosign a decision.
         weights: The weights of members whose vote does not count as 1.
-        needed_for: Replaces `needed` for some types of proposals, by full type name. The type of a new charter is
-            ``agentbus.wire.v1.Charter``.
+        needed_for: Thresholds that replace `needed` for certain types of proposal, keyed by full type name. A proposal
+            to change the charter has the type ``agentbus.wire.v1.Charter``.
 
     Raises:
         ConfigurationError: A key is invalid or used twice, or the members cannot reach a threshold.
@@ -131,7 +131,7 @@ class Charter:
 
     @cached_property
     def hash(self) -> bytes:
-        """The SHA-256 of the charter, which every proposal and vote signs."""
+        """The SHA-256 of the charter, which is part of every signed proposal and vote."""
         return sha256(bytes(self)).digest()
 
     @property
@@ -153,7 +153,7 @@ class Charter:
         return self._names.get(key)
 
     def threshold(self, type_name: str) -> int:
-        """Return the weight of the yes votes that accept a proposal of this type."""
+        """Return the total weight of yes votes that a proposal of this type needs."""
         return self.needed_for.get(type_name, self.needed)
 
     def save(self, path: str | os.PathLike[str]) -> None:

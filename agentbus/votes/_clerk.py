@@ -37,7 +37,7 @@ class Clerk(Agent):
     with the same arguments stand by, and one of them takes over when the active clerk dies.
 
     Args:
-        charter: The log's first charter. The clerk follows the decisions that have replaced it.
+        charter: The log's first charter. The clerk reads any later charters from the log.
         store: A `Folder` or `InBucket` that nothing else uses. It holds the log, the decisions and the open proposals.
         signer: The log's key, whose public key is ``charter.log``.
 
@@ -149,7 +149,7 @@ class Clerk(Agent):
         """Takes proposals and votes, and reports open proposals, outcomes and decisions."""
         if request.log != self._charter.log.public:
             await asyncio.sleep(HOLD_S)
-            return ClerkReply(unavailable="the clerk that answered keeps another log")
+            return ClerkReply(unavailable="the clerk that answered is responsible for a different log")
         with suppress(TimeoutError):
             async with asyncio.timeout(HOLD_S):
                 while (term := self._term) is None:

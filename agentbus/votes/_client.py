@@ -113,7 +113,7 @@ class ClerkClient:
         for each in (await self.ask(ClerkRequest(show=proposal_id))).proposals:
             if (ballot := Ballot(each.proposal)).id == proposal_id:
                 return ballot
-        raise Unauthorized(f"the clerk sent another proposal than {proposal_id}. Do not trust this clerk.")
+        raise Unauthorized(f"the clerk sent a proposal other than {proposal_id}. Do not trust this clerk.")
 
     async def cast(self, ballot: Ballot, vote: SignedVote) -> None:
         """Return when the clerk has stored the vote."""
@@ -136,13 +136,13 @@ async def propose(
         deadline_s: Seconds for which members can vote, at most 366 days.
 
     Returns:
-        The decision. An accepted decision has been verified as by `verified_decision`.
+        The decision. An accepted decision has already been checked with `verified_decision`.
 
     Raises:
         Unauthorized: The key is not a member, the charter is not in force, or the clerk's proof is invalid.
         NoResponders: No clerk took the proposal within 20 s, or before the deadline.
         DeadlineExceeded: The outcome is still unknown 20 s after the deadline, because the clerk or too many witnesses
-            are away. A proposal that had enough votes in time counts when they return.
+            are unavailable. If the proposal received enough votes in time, it takes effect once they are back.
         Refused: The member has 1,000 open proposals, or the clerk's store is full.
         ConfigurationError, PayloadTooLarge: An argument is invalid.
     """
@@ -159,7 +159,7 @@ async def propose(
         return Decision(accepted=False, number=-1, value=value, id=ballot.id, proposer=proposer, reason=reply.reason)
     decision = verified_decision(reply.records[0].SerializeToString(), charter, type(value))
     if decision.id != ballot.id:
-        raise Unauthorized(f"the clerk sent the decision on another proposal than {ballot.id}")
+        raise Unauthorized(f"the clerk sent the decision on a proposal other than {ballot.id}")
     return decision
 
 

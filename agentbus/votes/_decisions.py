@@ -32,7 +32,7 @@ class Decision(Generic[T]):
 
     Attributes:
         accepted: Whether the members have accepted the proposal.
-        number: The number of the decision's record in the log, from 0. It is -1 if the proposal was not accepted.
+        number: The number of the decision's record in the log, counted from 0, or -1 if the proposal was not accepted.
         value: The proposed message or charter.
         id: The proposal's id.
         proposer: The name of the member that made the proposal.

@@ -105,11 +105,11 @@ class Voter(Agent):
     """An agent that votes on proposals with `votes`, and applies decisions with `enacts`.
 
     The voter verifies the votes, the inclusion proof and the cosignatures of every decision, and skips records that are
-    not valid decisions. While its key is not a member, it only enacts decisions.
+    not valid decisions. If its key does not belong to a member, it enacts decisions but does not vote.
 
     Args:
-        charter: The log's first charter. The voter follows the decisions that replace it. With a later charter, the
-            voter skips the decisions that were made under earlier charters.
+        charter: The log's first charter. The voter reads any later charters from the log. If you pass a later charter,
+            the voter skips the decisions that were made under earlier charters.
         key: The member's key.
 
     Attributes:

@@ -10,8 +10,8 @@ reported.
 
 A streaming reply is printed chunk by chunk, as it arrives.
 
-A behavior with a price needs --pay. The command then pays from the escrow account of the buyer's name, and reports the
-amount on standard error. 'agentbus hire ls' shows the prices.
+A behavior with a price needs --pay. The command then pays from the escrow account that has the same name as the
+buyer, and reports the amount on standard error. 'agentbus hire ls' shows the prices.
 """
 
 from __future__ import annotations

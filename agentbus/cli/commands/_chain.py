@@ -1,10 +1,10 @@
 """Deploy the smart contracts of agentbus on an EVM chain, and take back the coins of expired tabs. No broker is needed.
 
-deploy anchor or deploy tabs sends the contract to the chain, and prints its address. Only the key that has deployed an
-anchor can store roots in it.
+'deploy anchor' and 'deploy tabs' send the named contract to the chain, and print its address. An anchor contract stores
+the Merkle root of an audit log, and accepts new roots only from the key that deployed it.
 
-reclaim ADDRESS finds the tabs that the key has opened in the contract at ADDRESS. It takes back the coins of expired
-tabs, and lists the tabs that are still locked.
+'reclaim ADDRESS' finds the tabs (payment channels) that the key has opened in the contract at ADDRESS. It takes back
+the coins of expired tabs, and lists the tabs that are still locked.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "contract",
         metavar="CONTRACT",
-        help="with deploy: anchor or tabs; with reclaim: the address of the contract tabs",
+        help="with deploy: anchor or tabs; with reclaim: the address of a tabs contract",
     )
     parser.add_argument("--rpc", required=True, metavar="URL", help="the chain's JSON-RPC endpoint")
     parser.add_argument(
         "--key", required=True, metavar="FILE", help="a file with the private key, as 64 hexadecimal digits"
     )
-    parser.add_argument("--chain-id", type=count, metavar="N", help="refuse a chain that has another id")
+    parser.add_argument("--chain-id", type=count, metavar="N", help="fail unless the chain has this id")
     parser.add_argument(
         "--timeout",
         type=seconds,

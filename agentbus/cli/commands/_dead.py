@@ -1,12 +1,12 @@
 """List, retry and delete dead letters. A dead letter is a durable event that its handler failed to process.
 
-ls lists the dead letters, oldest first, with the reason for each failure.
+'ls' lists the dead letters, oldest first, with the reason for each failure.
 
 show prints one dead letter and its message.
 
-retry delivers events again, but only to the durable subscription that failed. Fix the handler first.
+'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first.
 
-drop deletes dead letters permanently.
+'drop' deletes dead letters permanently.
 
 In a realm with identities, these subcommands need the operator role.
 """
@@ -54,7 +54,8 @@ def configure(parser: ArgumentParser) -> None:
         "--durable",
         default="",
         metavar="NAME",
-        help="with retry: the durable subscription to deliver to, for older dead letters that do not record it",
+        help="with retry: deliver to this durable subscription. Needed for older dead letters, which do not record "
+        "their subscription",
     )
     add_link(parser)
     add_types(parser)

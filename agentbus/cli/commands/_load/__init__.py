@@ -3,8 +3,8 @@
 AGENT, TYPE and JSON have the same meaning as in `agentbus call`. In the JSON, {{number}} is replaced by the number of
 the message, and {{number%100}} by that number modulo 100.
 
-If the agent subscribes to the type instead of replying to it, the test sends events. A test of requests starts with one
-trial request, which is not counted.
+If the agent subscribes to the type instead of replying to it, the test sends events. When the test sends requests, it
+starts with one trial request, which is not counted.
 
 Test only your own systems, because the command sends as much load as you ask for. It needs an extra: pip install
 'agentbus-network[load]'.
@@ -90,7 +90,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--topic",
         metavar="TOPIC",
-        help="the topic to publish events to (default: live events are sent to the agent by name)",
+        help="the topic to publish events to. Without this option, live events are sent to the agent by name",
     )
     add_link(parser)
     add_types(parser)

@@ -1,11 +1,11 @@
 """List the open proposals under a charter, vote on them, and verify decisions.
 
-ls lists the open proposals, most urgent first. yes and no show a proposal, sign a vote that is valid for exactly this
-proposal, and send the vote to the clerk. A member's first vote counts. These subcommands follow the decisions that have
-replaced the given charter.
+'ls' lists the open proposals, earliest deadline first. 'yes' and 'no' show a proposal, sign a vote that is valid only
+for this proposal, and send the vote to the clerk. Only a member's first vote counts. If the members have replaced the
+given charter, these subcommands find and use the current charter.
 
-verify checks a file with bytes(decision) offline. The exit status is 1 if the decision does not count. Without --log,
-verify cannot know whether the charter had been replaced.
+'verify' checks a decision offline. It reads a file that contains bytes(decision), and exits with status 1 if the
+decision is not valid. Without --log, it cannot check whether the charter had been replaced before the decision.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def _configure_verify(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--log",
         metavar="DIR",
-        help="the clerk's folder; read all earlier records to find the charter in force, starting from --charter",
+        help="the clerk's folder. Its earlier records show which charter was in force, starting from --charter",
     )
 
 
