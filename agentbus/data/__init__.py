@@ -1,8 +1,8 @@
 """Private data analysis: questions and programs travel, and the data stays with its owner.
 
 * A `TableOwner` answers questions under its `Terms`, with differential privacy (extra ``data``). `ask` sends a `Count`,
-  `Sum`, `Mean` or `Histogram` to several owners, and adds up their answers to a `Statistic`.
-* `overlap` finds the entries that a `ListOwner` has too, by private set intersection (extra ``security``).
+  `Sum`, `Mean` or `Histogram` to several owners, and combines their answers into a `Statistic`.
+* `overlap` finds the entries that you share with a `ListOwner`, by private set intersection (extra ``security``).
 * A `GenomeOwner` answers whether its cohort carries an allele, and `Beacon` serves GA4GH Beacon v2 (extra ``web``).
 * `run_at` runs a WebAssembly program on an owner's table, after a person's approval (extras ``wasm`` and ``security``).
 """

@@ -30,7 +30,7 @@ class Statistic:
             label ``count``, ``sum`` or ``mean``. Noise can make a count negative.
         margin: Each true value is within this distance of its noisy value, with a probability of 95 %.
         owners: The owners whose answers are included.
-        failures: The error of each other owner, by its name.
+        failures: The error of each owner that is not included, keyed by the owner's name.
     """
 
     values: dict[str, float]
@@ -61,7 +61,8 @@ async def ask(
     Args:
         node: The node or context that asks.
         question: What to compute.
-        epsilon: What the question costs at each owner, rounded down to millionths. A larger epsilon gives less noise.
+        epsilon: The privacy budget to spend at each owner, rounded down to millionths. A larger epsilon gives less
+            noise.
         to: The names of the owners.
         timeout_s: The longest wait for an owner's terms, and then for its answer.
 
@@ -71,7 +72,8 @@ async def ask(
     Raises:
         ConfigurationError: The question does not fit the terms, or the owners' terms differ. Nothing was spent.
         BudgetExceeded: No owner has enough budget. The message says how much is left.
-        AllFailed: Several owners were asked, and none has answered. The error of a single owner is raised as it is.
+        AllFailed: Several owners were asked, and none has answered. If only one owner was asked, its own error is
+            raised instead.
     """
     asked, cost = written(question), millionths(epsilon)
     used, owners = asked.column_names(), _owner_names(to)

@@ -23,8 +23,8 @@ BEACON_ID = "org.example.beacon"
 class Beacon(Agent):
     """Serves GA4GH Beacon v2 for several `GenomeOwner` agents (extra ``web``).
 
-    The answer is yes if one owner says yes, and no if all owners say no. Anything else is an error. The owners must
-    have this agent's name, by default ``beacon``, among their askers.
+    The answer is yes if one owner says yes, and no if all owners say no. In any other case, the client gets an error.
+    Each owner must list this agent's name, by default ``beacon``, among its askers.
 
     Args:
         to: The names of the owners.
@@ -32,11 +32,11 @@ class Beacon(Agent):
         port: The port to listen on, or 0 for any free port.
         beacon_id: The service's id in responses, usually a reversed domain name.
         organization: The name of the operator, for ``/info``. The default is `beacon_id`.
-        public_url: The address that clients use, if it is a proxy or another host name.
+        public_url: The URL that clients use, if they connect through a proxy or a different host name.
         timeout_s: The longest wait for an owner.
 
     Attributes:
-        url: The address that the service listens on, after the start.
+        url: The address that the service listens on. It is set when the agent starts.
 
     Raises:
         ConfigurationError: An argument is invalid, or the extra ``web`` is not installed.

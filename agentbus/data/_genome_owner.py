@@ -20,7 +20,7 @@ LEAST = 5
 
 
 class GenomeOwner(Agent):
-    """Answers yes or no to the question whether enough samples of a cohort carry an allele. See `Beacon`.
+    """Answers, with yes or no, whether enough samples of a cohort carry an allele. See `Beacon`.
 
     The agent is named after its node. The constructor reads the file, and keeps neither genotypes nor counts.
 
@@ -28,7 +28,7 @@ class GenomeOwner(Agent):
         file: The path of a VCF file with genotypes, which may be compressed with gzip or bgzip.
         assembly: The reference genome of the file's positions, such as ``"GRCh37"``.
         askers: The names that may ask.
-        least: The fewest carriers for which the answer is yes.
+        least: The minimum number of samples that must carry an allele for the answer to be yes.
 
     Raises:
         BadInput: The file cannot be read, or is not a VCF file with genotypes.

@@ -29,7 +29,8 @@ class ListOwner(Agent):
         table: The path of a CSV file.
         column: The column with the entries.
         askers: The names that may ask.
-        most: The most entries that one asker may ever test. An asker can find entries by testing guesses.
+        most: The total number of entries that one asker may ever test. Without a limit, an asker could discover the
+            list by guessing.
         folder: The folder that records how many entries each asker has tested. Only one owner can use it at a time.
         new: Allow a folder without records. Existing records are never reset.
 

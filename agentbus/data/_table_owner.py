@@ -54,8 +54,8 @@ class TableOwner(Agent):
         terms: What may be asked, by whom, and the privacy budget.
         folder: The folder that records each answer, and thus the spent budget. Only one owner can use it at a time.
         new: Allow a folder without records. Existing records are never reset.
-        fuel: The most instructions that a program may execute, roughly.
-        memory: The most bytes of memory that a program may use.
+        fuel: The approximate maximum number of instructions that a program may execute.
+        memory: The maximum memory that a program may use, in bytes.
 
     Raises:
         BadInput: The table cannot be read, or does not fit the terms.

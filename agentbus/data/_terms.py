@@ -130,14 +130,14 @@ class Terms:
 
     Args:
         person: The column that identifies a person. Each person has one row.
-        epsilon: The privacy budget of all askers together, for ever.
+        epsilon: The total privacy budget. All askers share it, and it is never renewed.
         columns: The columns that may be asked about. Each has a list of categories, or bounds such as
             ``{"from": 0, "to": 100}``. A column with decimals also names its resolution, such as ``"step": 0.1``.
         askers: The names that may ask. By default, every member of the realm may ask for statistics.
         approvers: The public keys of the people who approve programs and their outputs. By default, programs are
             refused.
         decimal: The table's decimal mark, ``"."`` or ``","``. Without it, a number such as 1,234 is refused.
-        edition: Raise this number to answer earlier questions again, which costs epsilon again.
+        edition: Raise this number to give fresh answers to earlier questions. Those questions are then charged again.
 
     Raises:
         ConfigurationError: A setting is invalid.

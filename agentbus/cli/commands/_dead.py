@@ -2,7 +2,7 @@
 
 'ls' lists the dead letters, oldest first, with the reason for each failure.
 
-show prints one dead letter and its message.
+'show' prints one dead letter and its message.
 
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first.
 

@@ -1,11 +1,11 @@
 """Analyze private data that stays with its owners.
 
-An owner runs serve, reads what it has given away with log, and checks the result of a program with show before
-approving it.
+If you own data, use 'serve' to answer questions about it. 'log' lists the answers that you have given. 'show' prints
+the result of an asker's program, so that you can check the result before you approve it.
 
-An asker finds the owners with ls. ask returns a statistic with differential privacy, overlap finds the entries that two
-lists have in common, and run runs a WebAssembly program on an owner's table. beacon answers questions about genomes
-over HTTP, by GA4GH Beacon v2.
+To query other people's data, find the owners with 'ls'. 'ask' returns a statistic with differential privacy, 'overlap'
+finds the entries that two lists have in common, and 'run' runs a WebAssembly program on an owner's table. 'beacon'
+answers questions about genomes over HTTP, using the GA4GH Beacon v2 protocol.
 """
 
 from __future__ import annotations

@@ -172,7 +172,7 @@ def _configure_run(parser: ArgumentParser) -> None:
         type=duration,
         default=DEADLINE_S,
         metavar="TIME",
-        help="how long to wait for both approvals (default: 1d)",
+        help="how long to wait until the program and its output are approved (default: 1d)",
     )
     _add_asker(parser, None)
 
@@ -208,5 +208,7 @@ def output_as_json(result: bytes) -> dict[str, str]:
 
 LS = Subcommand("list the owners with their columns and budgets", partial(_add_asker, timeout_s=1.0), blocking(_ls))
 ASK = Subcommand("ask for a statistic with differential privacy", _configure_ask, _execute_ask)
-OVERLAP = Subcommand("print the entries that an owner's list has too", _configure_overlap, blocking(_overlap))
+OVERLAP = Subcommand(
+    "print the entries that your list shares with an owner's list", _configure_overlap, blocking(_overlap)
+)
 RUN = Subcommand("run a WebAssembly program on an owner's table", _configure_run, blocking(_run))

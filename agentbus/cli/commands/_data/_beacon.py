@@ -16,12 +16,20 @@ def _configure(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("--to", action="append", required=True, metavar="OWNER,...", help="the owners to ask")
     add("--port", type=port, default=PORT, help=f"the port to listen on, or 0 for any free port (default: {PORT})")
-    add("--host", default="127.0.0.1", help="the address to listen on; all who reach it may ask (default: 127.0.0.1)")
-    add("--public-url", metavar="URL", help="the address that clients use, if it is a proxy or another host name")
+    add("--host", default="127.0.0.1", help="the address to listen on; clients need no login (default: 127.0.0.1)")
+    add(
+        "--public-url",
+        metavar="URL",
+        help="the URL that clients use, if they connect through a proxy or a different host name",
+    )
     add("--id", default=BEACON_ID, help=f"the id of the service in its responses (default: {BEACON_ID})")
-    add("--organization", metavar="NAME", help="the operator that /info names (default: the id)")
+    add("--organization", metavar="NAME", help="the organization that /info reports (default: the id)")
     add("--timeout", type=seconds, default=5.0, metavar="TIME", help="how long to wait for an owner (default: 5 s)")
-    add("--name", help="the name that owners allow with --asker (default: the identity's name, otherwise beacon)")
+    add(
+        "--name",
+        help="the beacon's name, which each owner must allow with --asker (default: the identity's name, otherwise "
+        "beacon)",
+    )
     add_link(parser)
 
 

@@ -40,7 +40,7 @@ def _cells(record: Record) -> list[str]:
 
 def _configure_show(parser: ArgumentParser) -> None:
     _configure_log(parser)
-    parser.add_argument("id", metavar="ID", help="the id in the request that agentbus approve ls shows")
+    parser.add_argument("id", metavar="ID", help="the id from the REQUEST column of 'agentbus approve ls'")
 
 
 def _show(arguments: Namespace) -> int:

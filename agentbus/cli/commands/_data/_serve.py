@@ -24,14 +24,25 @@ def _configure(parser: ArgumentParser) -> None:
     parser.add_argument("file", metavar="FILE", help="the file with the private data")
     parser.add_argument("--terms", metavar="FILE", help="for a table: the TOML file with the terms")
     parser.add_argument("--column", metavar="NAME", help="for a list: the column with the entries")
-    parser.add_argument("--most", type=count, metavar="N", help="for a list: the most entries that an asker may test")
+    parser.add_argument(
+        "--most", type=count, metavar="N", help="for a list: how many entries each asker may test in total"
+    )
     parser.add_argument("--assembly", metavar="NAME", help="for a VCF file: its reference genome, such as GRCh37")
     parser.add_argument(
-        "--least", type=count, metavar="N", help=f"for a VCF file: the fewest carriers for a yes (default: {LEAST})"
+        "--least",
+        type=count,
+        metavar="N",
+        help=f"for a VCF file: how many samples must carry an allele for a yes (default: {LEAST})",
     )
-    parser.add_argument("--asker", action="append", metavar="NAME", help="without --terms: who may ask; repeatable")
+    parser.add_argument(
+        "--asker", action="append", metavar="NAME", help="for a list or a VCF file: a name that may ask; repeatable"
+    )
     parser.add_argument("--folder", metavar="FOLDER", help="the folder that records the spent budget")
-    parser.add_argument("--new", action="store_true", help="allow a folder without records; never resets a folder")
+    parser.add_argument(
+        "--new",
+        action="store_true",
+        help="allow a missing or empty folder on the first start; existing records are never reset",
+    )
     parser.add_argument("--name", help="the name of the owner and its node (default: the identity's name)")
     add_link(parser)
 
