@@ -147,13 +147,13 @@ async def margin(folder: Path) -> None:
 async def intersection(folder: Path) -> None:
     ours, theirs = ([f"DE{number:020}" for number in range(start, start + 10_000)] for start in (0, 9000))
     (folder / "list.csv").write_text("\n".join(["iban", *theirs]))
+    began = time.process_time()  # The owner hashes its list when it is created.
     owner = ListOwner(folder / "list.csv", column="iban", askers=["a"], most=10_000, folder=folder / "state", new=True)
     async with Node(URL, name="b", agents=[owner]), Node(URL, name="a") as node:
-        began = time.process_time()
         common = await overlap(node, ours, to="b")
         took_s = time.process_time() - began
     exact = common == set(ours) & set(theirs)
-    value = f"{'exact' if exact else 'wrong'}, {took_s:.1f} s of CPU time on both sides together"
+    value = f"{'exact' if exact else 'wrong'}, {took_s:.1f} s of CPU time on both sides, with the owner's start"
     show("overlap of two lists of 10,000", value, "Python's sets, 5.3 s", "exact, <= 8 s", exact and took_s <= 8)
 
 
