@@ -26,6 +26,9 @@ MAX_TOGETHER = 1024
 """More events than this are acknowledged individually. An event of a failed burst is stored after the later events,
 and replay protection refuses an event that thousands of others have overtaken."""
 
+_Waiting = tuple[int, asyncio.Future[Stored | UnsequencedMessage]]
+"""An event's sequence number, and the future that its sender awaits."""
+
 
 class BatchSigner:
     """Collects the signed durable events of all ports of one node, in order. Get it from `Bus.shared`."""
@@ -37,7 +40,7 @@ class BatchSigner:
         self._guard = sender.guard if isinstance(sender.guard, SignatureSharing) else None
         self._transport = sender.transport if isinstance(sender.transport, BatchingTransport) else None
         self._frames: list[tuple[bytes, str, str]] = []
-        self._waiting: list[tuple[int, asyncio.Future[Stored | UnsequencedMessage]]] = []
+        self._waiting: list[_Waiting] = []
         self._hurried = False
 
     @property
@@ -68,11 +71,20 @@ class BatchSigner:
     def _send(self) -> None:
         frames, waiting, hurried = self._frames, self._waiting, self._hurried
         self._frames, self._waiting, self._hurried = [], [], False
+        self._sign_and_store(frames, waiting, hurried)
+
+    def _sign_and_store(self, frames: list[tuple[bytes, str, str]], waiting: list[_Waiting], hurried: bool) -> None:
         sender = self._sender
         assert self._guard is not None
         try:
             sealed = self._guard.seal_all(frames, epoch=sender.epoch)
         except AgentBusError as error:
+            sources = dict.fromkeys(source for _, _, source in frames)
+            if len(sources) > 1:  # An agent that may not sign must not make the events of other agents fail.
+                for source in sources:
+                    own = [at for at, frame in enumerate(frames) if frame[2] == source]
+                    self._sign_and_store([frames[at] for at in own], [waiting[at] for at in own], hurried)
+                return
             for _, place in waiting:
                 if not place.done():
                     place.set_exception(error)

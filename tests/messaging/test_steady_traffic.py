@@ -75,6 +75,16 @@ async def test_collected_events_leave_when_the_traffic_stops_and_a_lone_event_le
         assert a.bus.counters.messages_sent == count + 1
 
 
+async def test_collected_events_leave_as_soon_as_a_blocked_loop_continues(clock):
+    async with side(MemoryBroker(), "a") as a:
+        count = await until_events_wait(a)
+        clock.now += 5.0
+        await turns(1)
+        assert a.bus.counters.messages_sent == count
+        a.port.post(Int64Value(), "", 0, "")
+        assert a.bus.counters.messages_sent == count + 1
+
+
 async def test_collected_events_leave_after_a_millisecond(clock):
     async with side(MemoryBroker(), "a") as a:
         for number in range(2000):

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from agentbus.errors import Unauthorized
+from agentbus.messaging._batch_signing import BatchSigner
 from agentbus.security import _shared_signatures
 from agentbus.security._signed_frame_format import parsed
 from examples.climate.v1.climate_pb2 import Alarm
@@ -116,3 +117,20 @@ async def test_a_cancelled_event_does_not_disturb_its_batch_and_an_expired_ident
         clock.now += 7200
         tasks = [a.publish(Alarm(room=room), durable=True) for room in "45"]
         assert [type(error) for error in await asyncio.gather(*tasks, return_exceptions=True)] == [Unauthorized] * 2
+
+
+async def test_an_agent_that_may_not_sign_does_not_fail_the_events_of_other_agents():
+    keeper, url = Keeper(), "memory://shared-signatures-refused"
+    async with (
+        node(url, "a", by=guard("a", batch_signatures=True)) as a,
+        node(url, "b", "keeper", agents={"keeper": keeper}),
+    ):
+
+        async def publish_under_a_lost_name():
+            with pytest.raises(Unauthorized, match="may not send messages as 'lost'"):
+                await a._port().bus.shared(BatchSigner).add(b"event", LOG, "lost", 1)
+
+        await publish_all(a, "0")
+        await asyncio.gather(publish_all(a, "12"), publish_under_a_lost_name(), publish_all(a, "3"))
+        await until(lambda: len(keeper.kept) == 4)
+    assert keeper.rooms() == list("0123")

@@ -145,6 +145,8 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         "Each node adopts the setting when its identity is next renewed or enrolled. If the enroller runs from a copy "
         "of enroller/, copy that folder again."
     )
+    if arguments.batch_signatures:
+        note("Nodes before version 0.2.0 turn events with a shared signature into dead letters. Upgrade them first.")
 
 
 def _grow(arguments: Namespace, realm: RealmFolder) -> None:
