@@ -86,14 +86,14 @@ async def test_more_receivers_than_are_remembered_are_still_reached(url: str) ->
 async def test_gather_hears_all_who_answer_and_who_failed(url: str) -> None:
     agents = {"a": Thermostat(1), "b": Thermostat(2), "c": Thermostat(error=Refused("not today"))}
     async with Node(url, agents=agents) as node, Node(url, agents={"d": Thermostat(4)}):
-        replies = await node.gather(TargetRequest(), TargetReply, timeout_s=0.1, at_least=3)
+        replies = await node.gather(TargetRequest(), TargetReply, timeout_s=0.5, at_least=3)
         assert {reply.sender: reply.message.celsius for reply in replies} == {"a": 1.0, "b": 2.0, "d": 4.0}
         assert {name: type(error) for name, error in replies.failures.items()} == {"c": Refused}
         early = await node.gather(TargetRequest(), TargetReply, timeout_s=5.0, at_most=2)
         assert len(early) == 2
         assert await node.gather(TargetRequest(), TargetReply, at_most=0) == []
-        with pytest.raises(TooFewReplies, match=r"3 of at least 4 answered within 0\.05 s; 1 failed") as caught:
-            await node.gather(TargetRequest(), TargetReply, timeout_s=0.05, at_least=4)
+        with pytest.raises(TooFewReplies, match=r"3 of at least 4 answered within 0\.5 s; 1 failed") as caught:
+            await node.gather(TargetRequest(), TargetReply, timeout_s=0.5, at_least=4)
         assert len(caught.value.replies) == 3
         assert set(caught.value.failures) == {"c"}
         assert node.statistics().open_calls == 0

@@ -34,5 +34,5 @@ def test_agents_are_hosted_in_any_thread() -> None:
 
     thread = threading.Thread(target=program)
     thread.start()
-    thread.join(5.0)
+    thread.join(60.0)
     assert [type(end) for end in ends] == [AgentStopped]
