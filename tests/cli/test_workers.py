@@ -42,6 +42,14 @@ class Shop(Agent):
     async def order(self, order, ctx):
         ctx.log.info("order", number=order.value)
 
+    @on(StringValue, queue="packers")
+    async def pack(self, parcel, ctx):
+        ctx.log.info("packed", parcel=parcel.value)
+
+    @on(StringValue)
+    async def note(self, parcel, ctx):
+        ctx.log.info("noted", parcel=parcel.value)
+
     @on_start
     async def begin(self, ctx):
         ctx.log.info("version 1")
@@ -76,6 +84,12 @@ async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
             await node.publish(Int64Value(value=number), durable=True, timeout_s=WAIT_S)
         assert {entry["number"] for entry in await running.expect("order", 20)} == set(range(20))
 
+        parcels = sorted(map(str, range(60)))
+        for parcel in parcels:
+            await node.publish(StringValue(value=parcel), spread=True)
+        await running.expect("noted", 120)
+        assert {entry["node"] for entry in await running.expect("packed", 60)} == {"n--worker1", "n--worker2"}
+
         url = running.logged("monitor listening")[0]["metrics"]
         handled = []
         while len(handled) < 2:  # On a busy machine, a worker can miss a scrape.
@@ -97,6 +111,21 @@ async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
         assert await waiting in pids.values()
         assert await running.ended() == 0
     assert sorted(entry["node"] for entry in running.logged("down")) == ["n--worker1", "n--worker2"]
+    # One member of a queue group gets each event. Without a group, each worker gets it.
+    assert sorted(entry["parcel"] for entry in running.logged("packed")) == parcels
+    assert sorted(entry["parcel"] for entry in running.logged("noted")) == sorted(parcels * 2)
+
+
+@pytest.mark.parametrize(
+    ("code", "status", "text"),
+    [("os.kill(os.getpid(), signal.SIGUSR1)", 128 + signal.SIGUSR1, "worker crashed"), ("os._exit(200)", 200, "")],
+)
+async def test_crash_during_the_first_start_ends_the_command(tmp_path, code, status, text):
+    (tmp_path / "broken.py").write_text(f"import os, signal\n{code}\n")
+    async with command("broken:Shop", "--workers", "1", cwd=tmp_path) as running:
+        assert await running.ended() == status
+    assert text in "".join(running.lines)
+    assert not running.logged("worker died")
 
 
 async def test_killed_parent_leaves_no_worker_even_if_a_handler_blocks(shop, server, realm):

@@ -18,13 +18,14 @@ from agentbus.errors import AgentBusError, BudgetExceeded
 from agentbus.membership import Membership
 from agentbus.monitoring._dashboard import Dashboard
 from agentbus.security import Credentials
+from agentbus.security._signed_frame_format import parsed
 from tests.cli.commands import agentbus
 from tests.cli.conftest import server
 from tests.cli.workers import WAIT_S, command, fetch
 from tests.security.realms.conftest import world, worlds
 from tests.waiting import until
 
-from .worker_agents import Chat, Delegate, Deposit, Helper, Order, Payment, Who
+from .worker_agents import Chat, Delegate, Deposit, Helper, Mill, Order, Payment, Who
 
 __all__ = ["server", "world", "worlds"]
 
@@ -160,3 +161,40 @@ async def test_only_the_parent_renews_and_the_workers_outlive_the_first_enrolmen
                         await asyncio.sleep(0.1)
             assert (len(running.logged("identity renewed")), running.logged("worker died")) == (1, [])
     assert Credentials.load(tmp_path / "shop.id").enrolled.expires_s > first.enrolled.expires_s
+
+
+async def test_workers_publish_and_handle_events_with_shared_signatures(world, tmp_path):
+    changed = await agentbus("realm", "change", str(world.realm.folder), "--batch-signatures")
+    assert changed.status == 0, changed.err
+    enrol = ("identity", "enroll", str(tmp_path / "shop.id"), "--realm-dir", str(world.realm.folder))
+    enrolled = await agentbus(*enrol, "--node", "shop", "--agent", "mill")
+    assert enrolled.status == 0, enrolled.err
+    words = (f"{AGENTS}:Mill", "--workers", "2", "--identity", "shop.id")
+    async with (
+        world.enroller(),
+        world.node("desk", role="operator", names=()) as desk,
+        command(*words, cwd=tmp_path) as running,
+    ):
+        pids, publishers, count = await running.workers(), set(), 0
+        while publishers != set(pids.values()):
+            publishers.add((await desk.request(Order(number=count), Who, to="mill", timeout_s=WAIT_S)).pid)
+            count += Mill.BURST
+        await running.expect("order", count)
+        running.process.terminate()
+        assert await running.ended() == 0
+        last = await desk.transport.after("agentbus_plant_log", "plant.log.>", count - 1)
+        assert parsed(last.body[2:])[0].proof
+    assert sorted(order["number"] for order in running.logged("order")) == list(range(count))
+
+
+async def test_reload_ends_a_blocked_worker_before_it_starts_new_workers(server, tmp_path):
+    words = (f"{AGENTS}:Stuck", "--reload", "--workers", "1", "--drain", "0.1", "--url", server.url)
+    async with command(*words, cwd=tmp_path) as running, Node(server.url) as node:
+        pids = await running.workers(1)
+        await node.publish(Payment())
+        await running.expect("blocked")
+        (tmp_path / "changed.py").touch()
+        await running.expect("watching for changes", 2)
+        with pytest.raises(ProcessLookupError):
+            os.kill(pids[1], 0)
+        assert await running.workers(2) != pids

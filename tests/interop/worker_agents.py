@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -114,3 +115,24 @@ class Echo(Agent):
     @rpc(Who, Who)
     async def who(self, _: Who, ctx: Context) -> Who:
         return Who(pid=os.getpid())
+
+
+class Mill(Agent):
+    BURST = 40
+
+    @rpc(Order, Who)
+    async def burst(self, first: Order, ctx: Context) -> Who:
+        orders = (Order(number=first.number + offset) for offset in range(self.BURST))
+        await asyncio.gather(*(ctx.publish(order, durable=True, timeout_s=60) for order in orders))
+        return Who(pid=os.getpid())
+
+    @on(Order, durable="milled")
+    async def order(self, order: Order, ctx: Context) -> None:
+        ctx.log.info("order", number=order.number)
+
+
+class Stuck(Agent):
+    @on(Payment)
+    async def block(self, _: Payment, ctx: Context) -> None:
+        ctx.log.info("blocked")
+        time.sleep(3600)  # noqa: ASYNC251

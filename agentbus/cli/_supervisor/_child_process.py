@@ -20,6 +20,8 @@ import agentbus
 
 MAX_LINE_BYTES = 1 << 28
 """The limit for one message, which may hold all metrics of a worker."""
+RELOAD_STOP_S = 5.0
+"""Seconds beyond the drain time after which a reload kills a process, for example because a handler never returns."""
 
 
 def run_arguments(arguments: Namespace, *, node_name: str | None, workers: int | None) -> list[str]:

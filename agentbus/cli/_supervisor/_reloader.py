@@ -17,10 +17,7 @@ from agentbus.observability._loggers import get_logger
 from agentbus.runtime._run_entry_point import until_stopped
 
 from .._common_options import look_here_too
-from ._child_process import run_arguments, start_child
-
-STOP_S = 5.0
-"""Seconds beyond the drain time after which the old process is killed, for example because a handler never returns."""
+from ._child_process import RELOAD_STOP_S, run_arguments, start_child
 
 
 def watched_paths(agents: Sequence[str]) -> list[Path]:
@@ -62,6 +59,8 @@ async def reload_until_stopped(arguments: Namespace) -> None:
 async def _reload(arguments: Namespace) -> None:
     log, paths = get_logger("agentbus.reload"), watched_paths(arguments.agents)
     words = run_arguments(arguments, node_name=arguments.node_name, workers=arguments.workers)
+    # The parent of workers needs time to kill them. If it died first, they would keep their ports and names.
+    stop_s = arguments.drain + RELOAD_STOP_S * (3 if arguments.workers else 1)
     stop = asyncio.Event()
     watcher = awatch(*paths, watch_filter=_SourceFilter(paths), ignore_permission_denied=True, stop_event=stop)
     async with aclosing(watcher):
@@ -70,7 +69,7 @@ async def _reload(arguments: Namespace) -> None:
             try:
                 await asyncio.sleep(0)  # The watcher starts before the child reads any file.
                 log.info("watching for changes", folders=[str(path) for path in paths])
-                await _run_until(changed, words, arguments.drain + STOP_S)
+                await _run_until(changed, words, stop_s)
             except BaseException:
                 stop.set()
                 await asyncio.wait([changed])

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+import signal
 import socket
 from argparse import Namespace
 from contextlib import AsyncExitStack, suppress
@@ -27,7 +28,7 @@ from agentbus.runtime._run_entry_point import until_stopped
 
 from .._error_output import UsageError
 from .._output import record
-from ._child_process import SupervisedProcess, run_arguments, start_child
+from ._child_process import RELOAD_STOP_S, SupervisedProcess, run_arguments, start_child
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 HEALTHY_S = 60.0
@@ -36,6 +37,10 @@ STOP_S = 30.0
 """Seconds beyond the drain time after which a stopping worker is killed. `@on_stop` and lifespans run in this time."""
 STATUS_S = 3.0
 """Seconds in which a worker must answer the monitor."""
+ENDED_FROM_OUTSIDE = frozenset(
+    status for number in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL) for status in (-number, 128 + number)
+)
+"""Exit statuses that say nothing about a worker's code, unlike those of an error or a segmentation fault."""
 
 
 @dataclass(slots=True)
@@ -118,10 +123,12 @@ class WorkerPool:
             if status == 0:
                 self._log.info("worker finished", worker=slot.number)
                 return 0
-            if slot.agents is None and 0 < status < 128:  # Other values stand for signals.
-                if self._reporter in (None, slot):
-                    return status
-                return 0  # Another worker is reporting the error, and its exit ends the command.
+            if slot.agents is None and status not in ENDED_FROM_OUTSIDE:
+                if self._reporter not in (None, slot):
+                    return 0  # Another worker is reporting the error, and its exit ends the command.
+                if status < 0:  # The worker could not report anything.
+                    self._log.error("worker crashed at its start", worker=slot.number, why=signal.strsignal(-status))
+                return status if status > 0 else 128 - status
             failures = 0 if loop.time() - began_s >= HEALTHY_S else failures
             pause_s = backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S)
             failures += 1
@@ -132,7 +139,8 @@ class WorkerPool:
     async def _run_once(self, slot: _WorkerSlot) -> int:
         arguments = self._arguments
         words = run_arguments(arguments, node_name=worker_name(self._node, slot.number), workers=None)
-        async with start_child("worker", words, stop_s=arguments.drain + STOP_S) as process:
+        stop_s = arguments.drain + (RELOAD_STOP_S if arguments.parent else STOP_S)
+        async with start_child("worker", words, stop_s=stop_s) as process:
             slot.process = process
             serving = asyncio.create_task(self._serve(slot, process))
             try:
