@@ -133,3 +133,26 @@ def test_an_identity_that_is_enrolled_for_a_site_has_its_reserve(realm):
     run("identity", "enroll", path, "--realm-dir", realm.folder, "--node", "till", "--site", "north")
     enrolled = Credentials.load(path).enrolled
     assert enrolled.expires_s - enrolled.issued_s == 3 * 86400 + 3600
+
+
+@pytest.mark.parametrize("servers", [1, 3, 9])
+def test_the_limits_of_the_streams_account_suit_the_sites_of_any_hub(tmp_path, servers):
+    realm = create(tmp_path, Layout(realm="shop"), now_s=NOW_S, servers=servers)
+    make_hub(realm, "hub.example:7422", NOW_S)
+    write_site(realm, "north", NOW_S, **NORTH)
+    limits = decode(realm.streams_jwt(NOW_S))["nats"]["limits"]
+    north = settings(tmp_path / "sites" / "north" / "server.conf")
+    assert north["jetstream"]["max_file_store"] >= limits["disk_storage"]
+    assert limits["conn"] == (0 if servers == 1 else -1)  # A cluster counts leaf connections as clients.
+
+
+def test_a_site_dials_every_server_of_a_hub_that_has_become_a_cluster(realm):
+    realm.grow(3, [], NOW_S)
+    write_site(realm, "north", NOW_S, **NORTH)
+    ports = [settings(realm.server(number) / "server.conf")["leafnodes"]["port"] for number in (1, 2, 3)]
+    assert ports == [7422, 7423, 7424]
+    for remote in settings(realm.folder / "sites" / "north" / "server.conf")["leafnodes"]["remotes"]:
+        assert remote["urls"] == [f"tls://hub.example:{port}" for port in ports]
+    certificate = x509.load_pem_x509_certificate((realm.folder / "servers" / "tls" / "server.pem").read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert "hub.example" in names.get_values_for_type(x509.DNSName)

@@ -44,6 +44,9 @@ def streams_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int, *, 
     """Sign the streams' account. See `RealmFolder.accounts` for `servers` and `connections`."""
     realm = state.public.realm
     room = state.disk_bytes * (servers or state.servers)  # Each replica of a stream counts.
+    if state.uplinks and (servers or state.servers) > 1:
+        # A cluster counts leaf connections against this limit too. The users of sites cannot connect as clients.
+        connections = -1
     limits = AccountLimits(connections=connections, disk_bytes=room, memory_bytes=256 << 20, leaves=_leaves(state))
     key = offline("streams", Kind.ACCOUNT).public
     claims = account_claims(

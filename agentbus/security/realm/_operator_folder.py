@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import ConfigurationError
+from ...messaging._site_server_config import join_address
 from .._credentials import Credentials, FormerIssuer, RealmFile, read_secret, write_secret
 from .._enrolment_model import Token
 from .._nkeys import KeyPair, Kind, key_of, public_nkey
@@ -45,7 +46,7 @@ from ._identity_issuer import Wanted, issue_with_reentry
 from ._jwt import revocations, signing_keys
 from ._permissions import Layout
 from ._registry_file import locked, open_books
-from ._server_folders import ServerFolders, host_of, hosts_of_servers
+from ._server_folders import ServerFolders, host_of, hosts_of_servers, uplink_addresses
 from ._state_file import REALM, RealmState, read_state
 
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
@@ -302,7 +303,11 @@ class RealmFolder:
         each = hosts_of_servers(hosts or [host_of(first)], servers)
         urls = self._servers.form_cluster(self.public.realm, each, first, listen)
         with self.exclusive():
-            self.write(replace(self.state, servers=servers, public=replace(self.public, urls=urls)), now_s)
+            state = replace(self.state, servers=servers, public=replace(self.public, urls=urls))
+            if state.uplinks:
+                addresses = uplink_addresses(state.uplinks[0], urls)
+                state = replace(state, uplinks=tuple(join_address(*address) for address in addresses))
+            self.write(state, now_s)
         self.renew(now_s, each)
 
     def streams_user(self, now_s: int) -> tuple[KeyPair, str]:

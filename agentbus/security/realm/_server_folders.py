@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ...errors import ConfigurationError
-from ...messaging._site_server_config import join_address
+from ...messaging._site_server_config import join_address, split_address
 from .._credentials import read_secret, write_secret
 from . import _server_config as server_files
 from ._certificates import check_host, end_of, hosts_of, server_certificate
@@ -72,6 +72,12 @@ def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:
     for host in hosts:
         check_host(host)
     return [*hosts] * servers if len(hosts) == 1 else [*hosts]
+
+
+def uplink_addresses(uplink: str, urls: Sequence[str]) -> list[tuple[str, int]]:
+    """Return the host and port at which sites reach each server. `uplink` is the address of the first server."""
+    (host, port), hosts = split_address(uplink), [host_of(url) for url in urls]
+    return [(host, port + number) if own == hosts[0] else (own, port) for number, own in enumerate(hosts)]
 
 
 def _port(url: str) -> int:

@@ -26,7 +26,7 @@ from . import _server_config as server_files
 from ._certificates import check_host, server_certificate
 from ._jwt import encode, leaf_user_claims
 from ._operator_folder import RealmFolder
-from ._server_folders import ServerFolders, host_of
+from ._server_folders import ServerFolders, uplink_addresses
 from ._site_permissions import link_permissions
 from ._state_file import SiteRecord
 
@@ -41,14 +41,13 @@ def make_hub(realm: RealmFolder, uplink: str, now_s: int) -> None:
 
     In a cluster, each further server uses its own host, or the next port if it shares the first server's host.
     """
-    host, port = split_address(uplink)
+    host, _ = split_address(uplink)
     check_host(host)
     servers, ca_key = ServerFolders(realm.folder / "servers"), realm.ca_key()
     with realm.exclusive():
         if realm.state.uplinks:
             raise ConfigurationError(f"{realm.folder} is a hub already. Add sites with agentbus site add.")
-        hosts = [host_of(url) for url in realm.public.urls]
-        addresses = [(host, port + number) if own == hosts[0] else (own, port) for number, own in enumerate(hosts)]
+        addresses = uplink_addresses(uplink, realm.public.urls)
         try:
             texts = [server_files.as_hub(servers.config(number), *at) for number, at in enumerate(addresses, 1)]
         except (ValueError, KeyError):
