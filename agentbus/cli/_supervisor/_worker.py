@@ -95,7 +95,10 @@ def _warn_of_keys(node: Node) -> None:
     for name, cell in node.cells.items():
         for spec in cell.behaviors.rpc:
             if spec.key is not None and spec.key_scope is None:
-                text = 'key= holds only within each worker. Write key_scope="realm", or key_scope="node" to accept that'
+                text = (
+                    'key= holds only within each worker. Write key_scope="realm" to apply it across all workers, or '
+                    'key_scope="node" to silence this warning'
+                )
                 node.log.warning(text, agent=name, behavior=spec.name)
 
 

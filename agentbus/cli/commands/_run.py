@@ -6,8 +6,9 @@ current folder are found, too.
 Pass constructor arguments with --set. KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE applies
 only to the agent called NAME. VALUE is parsed as JSON if possible, and is otherwise used as a string.
 
-With --workers N, N processes host copies of the agents. They share requests, durable events and queue groups. Timers,
-other events and the state in memory exist once in each worker.
+With --workers N, N processes host copies of the agents. Requests, durable events and the events of queue groups are
+divided among these workers. Each worker runs its own timers, receives its own copy of all other events, and has its own
+state in memory.
 """
 
 from __future__ import annotations
@@ -50,7 +51,8 @@ def configure(parser: ArgumentParser) -> None:
         "--name",
         action="append",
         default=[],
-        help="the name of the agent; repeat it to name several agents in order, skipping those that have NAME=",
+        help="the name of the agent. Repeat this option to name several agents in order. Agents written as "
+        "NAME=MODULE:AGENT are skipped",
     )
     parser.add_argument(
         "--set", action="append", default=[], metavar="[NAME.]KEY=VALUE", help="a constructor argument; repeatable"
