@@ -293,7 +293,7 @@ async def test_an_answer_that_nobody_reads_in_time_is_cut_off_with_an_error(monk
             teller.transport.send(asked[0].reply, b"1234")
         await teller.flush()
         await coming
-        with pytest.raises(DeadlineExceeded, match="faster than its parts could be printed"):
+        with pytest.raises(DeadlineExceeded, match="faster than they could be printed"):
             assert [body async for body, _ in answers] == [b"1234"] * 2
 
 

@@ -1,8 +1,9 @@
 """Check a realm after an upgrade, and show how to fix each problem. The command changes nothing.
 
 It checks the settings of the streams and the versions of the nodes. If you give the folder of a realm with identities,
-it also checks the servers' permissions, exports and configuration, and it suggests shared signatures once no older node
-runs. The exit status is 1 if a problem is found. A suggestion is not a problem.
+it also checks the servers' permissions, exports and configuration. If no node of an older version answers, it suggests
+batch signatures, with which several durable events share one signature. The exit status is 1 if a problem is found. A
+suggestion is not a problem.
 """
 
 from __future__ import annotations

@@ -33,8 +33,8 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for replies; while agents are missing, each reply restarts the wait (default: "
-        f"{TIMEOUT_S:g} s)",
+        help="how long to wait for replies; if a node has agents that have not replied yet, the wait starts again "
+        f"after each reply (default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--interval",
