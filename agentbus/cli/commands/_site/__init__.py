@@ -47,7 +47,7 @@ def _add_options(parser: ArgumentParser) -> None:
         "--alone",
         type=whole_seconds,
         metavar="TIME",
-        help="how long the site must be able to work without its uplink (default: 1d)",
+        help="how long the site must be able to work without its connection to the hub (default: 1d)",
     )
     parser.add_argument("--listen", help="the address on which the site accepts nodes (default: 127.0.0.1)")
     parser.add_argument(
@@ -56,7 +56,9 @@ def _add_options(parser: ArgumentParser) -> None:
         help="the port on which the site accepts nodes (default: 4222, or the next unused port if the hub is on "
         "the same machine)",
     )
-    parser.add_argument("--hub", metavar="HOST:PORT", help="the address that this site dials (default: as in init)")
+    parser.add_argument(
+        "--hub", metavar="HOST:PORT", help="the hub's address, as seen from this site (default: as in init)"
+    )
     parser.add_argument(
         "--update", action="store_true", help="write an existing site's files again; omitted options keep their values"
     )
@@ -64,11 +66,11 @@ def _add_options(parser: ArgumentParser) -> None:
     secure.add_argument(
         "--host",
         action="append",
-        help="a name or address by which nodes reach the site, for its certificate; repeatable (default: localhost "
-        "and the --listen address)",
+        help="a host name or address that nodes use to reach the site. It is added to the site's certificate; "
+        "repeatable (default: localhost and the --listen address)",
     )
     secure.add_argument(
-        "--bucket", action="append", metavar="NAME", help="a bucket of the realm that the site has too; repeatable"
+        "--bucket", action="append", metavar="NAME", help="give the site its own instance of this bucket; repeatable"
     )
 
 

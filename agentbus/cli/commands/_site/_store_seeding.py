@@ -61,5 +61,5 @@ async def _until_ready(process: asyncio.subprocess.Process, port: int, folder: P
                     return
                 await asyncio.sleep(0.05)
             output = (await process.communicate())[1].decode(errors="replace")[-2000:].strip()
-            raise ServerFailed(f"the server in {folder} has ended. Its last output was:\n{output}")
+            raise ServerFailed(f"the server in {folder} has exited. Its last output was:\n{output}")
     raise ServerFailed(f"the server in {folder} is not up after {START_S:g} s. Run the command again with --update.")
