@@ -52,7 +52,7 @@ class ReturnedJob(JobView):
 class DurableConsumer:
     """Consumes, decodes and verifies the durable events that match `topic`, and passes them to one worker."""
 
-    __slots__ = ("_bus", "_name", "_realm", "_spec", "_topic", "_type", "_worker")
+    __slots__ = ("_bus", "_name", "_offer", "_realm", "_spec", "_topic", "_type", "_worker")
 
     def __init__(self, bus: Bus, realm: NodeView, spec: OnSpec, topic: str, worker: DurableWorker) -> None:
         self._bus = bus
@@ -60,6 +60,7 @@ class DurableConsumer:
         self._spec = spec
         self._topic = topic
         self._worker = worker
+        self._offer = worker.offer  # bound once, because every signed event keeps it until its claim is stored
         self._type = full_name(spec.type)
         self._name = f"{worker.durable}--{type_token(self._type)}"
 
@@ -100,7 +101,7 @@ class DurableConsumer:
         if inbound.opened is None:
             self._worker.offer(inbound)
         else:
-            self._claim(self._name, inbound, self._worker.offer)
+            self._claim(self._name, inbound, self._offer)
 
     def _decoded(self, job: Job, type_name: str) -> Inbound | None:
         """Decodes an event. Returns None if the event was postponed or dead-lettered."""

@@ -23,14 +23,16 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
+from itertools import groupby
+from operator import itemgetter
 
-from .._subjects import check_name
-from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, SubjectError, Unauthorized
+from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Transport
+from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
-from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, NodeAttester, verified_enrolment
+from ._enrolment_signatures import FormerIssuers, Issuers, NodeAttester, verified_enrolment
 from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 from ._pending_claim import PendingClaim
@@ -43,9 +45,11 @@ from ._signed_frame_format import (
     Header,
     frame_hash,
     new_tuple,
+    own_fields,
     packed,
     packed_proof,
     parsed,
+    shared_heads,
     signable,
 )
 
@@ -56,7 +60,6 @@ STREAMS = 65536
 numbers."""
 SHORT = 128
 """A subject with more characters is stored as a hash, to save memory."""
-MICRO = 1_000_000
 
 
 @dataclass(slots=True)
@@ -96,38 +99,6 @@ class GuardCounters:
         """The total number of refused frames."""
         durable = self.copies + self.forgotten
         return self.forged + self.strangers + self.stale + self.replayed + durable + self.ignored
-
-
-class _VerifiedEnrolment:
-    """A cached enrolment, with the inbox and the sender names that it allows."""
-
-    __slots__ = ("enrolment", "inbox", "names", "until_us")
-
-    def __init__(self, enrolment: Enrolment, until_us: int | None = None) -> None:
-        self.enrolment = enrolment
-        self.until_us = until_us  # The time at which its issuer was replaced.
-        self.inbox = f"{enrolment.realm}.in.{enrolment.node}."
-        self.names: set[str] = set()
-
-    def speaks_as(self, name: str) -> bool:
-        """Return whether the node may send under this name."""
-        if name in self.names:
-            return True
-        try:
-            if not self.enrolment.hosts(check_name(name)):
-                return False
-        except SubjectError:
-            return False
-        if len(self.names) < KNOWN:
-            self.names.add(name)
-        return True
-
-    def holds_at(self, when_us: int) -> bool:
-        """Return whether the enrolment is valid at this time."""
-        enrolment = self.enrolment
-        if self.until_us is not None and when_us >= self.until_us:
-            return False
-        return enrolment.issued_s - SKEW_S <= when_us / MICRO < enrolment.expires_s
 
 
 class Guard:
@@ -193,8 +164,9 @@ class Guard:
         self._clock = clock
         self._now_us = _microseconds(clock or time.time)
         self._pair, self._enrolment, self._own = self._believed(pair, enrolment, self._issuers)
-        self._known: OrderedDict[bytes, _VerifiedEnrolment] = OrderedDict()
+        self._known: OrderedDict[bytes, VerifiedEnrolment] = OrderedDict()
         self._isolated = GraylistSampler()
+        self._checked: CheckedHeader | None = None
         self._roots = RootVerifier()
         self._begun = 0
         self._restart(0)
@@ -216,7 +188,7 @@ class Guard:
         if own.enrolment.node != self._own.enrolment.node:
             raise Unauthorized(f"the enrolment is for node {own.enrolment.node!r}, not {self._own.enrolment.node!r}")
         self._pair, self._enrolment, self._own = pair, enrolment, own
-        self._issuers = known_issuers
+        self._issuers, self._checked = known_issuers, None
         if former is not None:
             self._former = dict(former)
         for signed, known in list(self._known.items()):
@@ -289,12 +261,12 @@ class Guard:
         self._floor = 0
         self._positions: ClaimStore | None = None
 
-    def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, _VerifiedEnrolment]:
+    def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, VerifiedEnrolment]:
         """Verify this node's own enrolment as other nodes would."""
         enrolment = verified_enrolment(signed, issuers, self._realm, _valid_s(signed))
         if enrolment.key != pair.key:
             raise Unauthorized(f"node {enrolment.node!r}: its enrolment is for another key")
-        return pair, signed, _VerifiedEnrolment(enrolment)
+        return pair, signed, VerifiedEnrolment(enrolment)
 
     # -- outgoing frames -----------------------------------------------------------------------------------------------
 
@@ -322,12 +294,14 @@ class Guard:
         issued_us, enrolment = self._now_us(), self._enrolment
         expires_us = issued_us + self._durable_us
         heads: list[bytes] = []
-        leaves: list[bytes] = []
-        for body, subject, source in frames:
-            number, begins = self._next(source, epoch, subject)
-            head = packed(Header(source, epoch, number, issued_us, expires_us, True, begins, enrolment), shared=True)
-            heads.append(head)
-            leaves.append(frame_hash(subject, "", head, body))
+        for (subject, source), run in groupby(frames, itemgetter(1, 2)):
+            count = len(list(run))
+            first, begins = self._next(source, epoch, subject, count)
+            header = Header(source, epoch, first, issued_us, expires_us, True, False, enrolment)
+            heads += shared_heads(header, range(first, first + count))
+            if begins:
+                heads[-count] = packed(header._replace(begins=True), shared=True)
+        leaves = [frame_hash(subject, "", head, body) for head, (body, subject, _) in zip(heads, frames, strict=True)]
         root, proofs = merkle_tree(leaves)
         signature = self._pair.sign(ROOT_DOMAIN + root)
         self.counters.sealed += len(frames)
@@ -336,18 +310,18 @@ class Guard:
             for head, proof, frame in zip(heads, proofs, frames, strict=True)
         ]
 
-    def _next(self, source: str, epoch: int, subject: str) -> tuple[int, bool]:
-        """Return the next frame number of a stream, and whether the stream had been evicted."""
+    def _next(self, source: str, epoch: int, subject: str, count: int = 1) -> tuple[int, bool]:
+        """Take the next `count` frame numbers of a stream. Return the first, and whether the stream was evicted."""
         numbers, stream = self._numbers, (source, epoch, subject)
         last = numbers.get(stream)
         if last is None:
             if len(numbers) >= STREAMS:
                 self._floor = max(self._floor, numbers.popitem(last=False)[1])
-            number = numbers[stream] = self._floor + 1
-            return number, self._floor > 0
-        number = numbers[stream] = last + 1
+            numbers[stream] = self._floor + count
+            return self._floor + 1, self._floor > 0
+        numbers[stream] = last + count
         numbers.move_to_end(stream)
-        return number, False
+        return last + 1, False
 
     # -- incoming frames -----------------------------------------------------------------------------------------------
 
@@ -355,40 +329,49 @@ class Guard:
         """See `FrameGuard.open`."""
         counters = self.counters
 
-        # Step 1: parse the header. It is not authenticated until step 4, so its faults do not count against the sender
-        # that it names.
+        # Step 1: check the header, unless the previous frame had the same one. The header is not authenticated until
+        # step 4, so its faults do not count against the sender that it names.
+        checked = self._checked
+        if checked is None or not (durable and checked.covers(sealed, self._now_us())):
+            checked = self._checked = self._check(sealed, durable=durable)
+        header, known, end = checked.header, checked.known, checked.end
+        source, epoch, issued_us, enrolment = header.source, header.epoch, header.issued_us, known.enrolment
+        key = enrolment.key
+
+        # Step 2: read what belongs to this frame alone.
         try:
-            header, start = parsed(sealed)
-            if header.durable != durable:
-                raise Unauthorized("a live frame arrived as a durable event, or a durable frame arrived as a live one")
+            number, proof, start = own_fields(sealed, end)
         except Unauthorized:
             counters.forged += 1
             raise
 
-        # Step 2: make the cheap checks. An enrolment is verified once and then cached.
-        self._in_time(header)
-        known = self._speaker(header)
-        enrolment = known.enrolment
-
         # Step 3: drop frames of graylisted senders before the expensive check, so that a flood costs little. A few live
         # frames are sampled, to detect the end of the flood.
         watcher = self.watcher
-        ignored = watcher is not None and watcher.ignores(enrolment.key)
+        ignored = watcher is not None and watcher.ignores(key)
         if ignored:
             counters.ignored += 1
-            if durable or not self._isolated.due(enrolment.key, self._now_us()):
-                raise NotYetTrusted(f"a frame in the name of {header.source!r}: its key is graylisted")
+            if durable or not self._isolated.due(key, self._now_us()):
+                raise NotYetTrusted(f"a frame in the name of {source!r}: its key is graylisted")
 
         # Step 4: verify the signature.
-        if not self._genuine(sealed, start, header.proof, enrolment.key, subject, reply):
-            raise self._forged(enrolment.key, subject, header.source, ignored=ignored)
+        signature, body = sealed[:SIGNATURE_BYTES], sealed[start:]
+        try:
+            hashed = frame_hash(subject, reply, sealed[SIGNATURE_BYTES:end], body)
+        except Unauthorized:
+            counters.forged += 1
+            raise
+        if not (
+            self._roots.verified(key, signature, hashed, proof) if proof else verified(key, DOMAIN + hashed, signature)
+        ):
+            raise self._forged(key, subject, source, ignored=ignored)
 
         # Step 5: the reply must go to the signer's own inbox. From here on, every fault counts against the signer.
         if reply and not reply.startswith(known.inbox):
             counters.strangers += 1
             if watcher is not None:
-                watcher.saw(enrolment.key, INVALID)
-            raise Unauthorized(f"{header.source!r} asks for a reply to {reply[:80]!r}, which is not in its own inbox")
+                watcher.saw(key, INVALID)
+            raise Unauthorized(f"{source!r} asks for a reply to {reply[:80]!r}, which is not in its own inbox")
 
         # Step 6: check for a replay. This comes last because it marks the frame's number as received, and a refused
         # frame must not block the genuine frame with that number. `claim` makes this check for durable frames.
@@ -396,45 +379,33 @@ class Guard:
             skipped, late = 0, False
         else:
             topic = subject if len(subject) <= SHORT else sha256(subject.encode()).hexdigest()
-            stream = (ear, header.epoch, header.source, topic)
-            heard = self._replays.judge(enrolment.key, stream, header.number, header.issued_us, begins=header.begins)
+            stream = (ear, epoch, source, topic)
+            heard = self._replays.judge(key, stream, number, issued_us, begins=header.begins)
             if heard.refusal:
                 counters.replayed += 1
-                raise Unauthorized(f"a frame of {header.source!r} on {subject!r} is a replay: {heard.refusal}")
+                raise Unauthorized(f"a frame of {source!r} on {subject!r} is a replay: {heard.refusal}")
             counters.skipped += heard.skipped
             counters.late += heard.late
             _, skipped, late = heard
-        source, epoch, number, issued_us = header[:4]
         unheard = None
         if ignored:
-            unheard = self._isolated.since((enrolment.key, epoch, source, subject), number, issued_us)
+            unheard = self._isolated.since((key, epoch, source, subject), number, issued_us)
         else:
             counters.opened += 1
-        facts = (
-            source,
-            epoch,
-            number,
-            skipped,
-            late,
-            enrolment.key,
-            known.speaks_as,
-            issued_us,
-            enrolment.role,
-            unheard,
-        )
-        return sealed[start:], new_tuple(Opened, facts)
+        facts = (source, epoch, number, skipped, late, key, checked.speaks_as, issued_us, enrolment.role, unheard)
+        return body, new_tuple(Opened, facts)
 
-    def _genuine(self, sealed: bytes, start: int, proof: bytes, key: bytes, subject: str, reply: str) -> bool:
-        """Return whether `key` has signed a frame whose body begins at `start`, alone or together with others."""
-        signature, head = sealed[:SIGNATURE_BYTES], sealed[SIGNATURE_BYTES : start - 1 - len(proof) if proof else start]
+    def _check(self, sealed: bytes, *, durable: bool) -> CheckedHeader:
+        """Parse a header, and make the cheap checks. Raises `Unauthorized`."""
         try:
-            hashed = frame_hash(subject, reply, head, memoryview(sealed)[start:])
+            header, _ = parsed(sealed)
+            if header.durable != durable:
+                raise Unauthorized("a live frame arrived as a durable event, or a durable frame arrived as a live one")
         except Unauthorized:
             self.counters.forged += 1
             raise
-        if proof:
-            return self._roots.verified(key, signature, hashed, proof)
-        return verified(key, DOMAIN + hashed, signature)
+        timely_us = self._in_time(header)
+        return CheckedHeader(sealed, header, self._speaker(header), timely_us)
 
     def _forged(self, key: bytes, subject: str, source: str, *, ignored: bool) -> Unauthorized:
         """Count a frame whose signature does not match the key that it names, and return the error."""
@@ -447,18 +418,20 @@ class Guard:
             f"a frame on {subject!r} in the name of {source!r} was not signed by it, or has been altered"
         )
 
-    def _in_time(self, header: Header) -> None:
+    def _in_time(self, header: Header) -> tuple[int, int]:
+        """Return the earliest and the latest time at which a frame may arrive. Raises `Unauthorized` at other times."""
         now_us, issued_us = self._now_us(), header.issued_us
         good_us = self._durable_us if header.durable else self._window_us
-        late_us = now_us - self._skew_us - min(header.expires_us, issued_us + good_us)
-        early_us = issued_us - self._skew_us - now_us
+        earliest_us, latest_us = issued_us - self._skew_us, min(header.expires_us, issued_us + good_us) + self._skew_us
+        late_us, early_us = now_us - latest_us, earliest_us - now_us
         if late_us > 0 or early_us > 0:
             self.counters.stale += 1
             apart = f"{late_us / MICRO:.3f} s too late" if late_us > 0 else f"{early_us / MICRO:.3f} s too early"
             refusal = Unauthorized if late_us > 0 else NotYetTrusted
             raise refusal(f"a frame in the name of {header.source!r} came {apart}. Check the clocks of both nodes.")
+        return earliest_us, latest_us
 
-    def _speaker(self, header: Header) -> _VerifiedEnrolment:
+    def _speaker(self, header: Header) -> VerifiedEnrolment:
         """Return the frame's enrolment. Raises `Unauthorized` if it is invalid, or does not allow the sender's name.
 
         A durable frame is checked at its time of issue, because it may be read long after the enrolment has expired.
@@ -483,7 +456,7 @@ class Guard:
             raise
         return known
 
-    def _verified(self, header: Header, when_us: int) -> _VerifiedEnrolment:
+    def _verified(self, header: Header, when_us: int) -> VerifiedEnrolment:
         """Verify an enrolment that is not in the cache. Raises `Unauthorized`."""
         issuers: Issuers = self._issuers
         # A durable frame may have been signed when the realm had other issuers.
@@ -499,14 +472,14 @@ class Guard:
                 raise
             raise Unauthorized(f"{error}, nor by one that replaced it") from None
         replaced = enrolment.issuer not in self._issuers
-        return _VerifiedEnrolment(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
+        return VerifiedEnrolment(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
 
     # -- durable frames --------------------------------------------------------------------------------------------
 
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
         """See `FrameGuard.claim`."""
         assert self._positions is not None
-        PendingClaim(self._positions, self.counters, consumer, opened, job, then).claim(opened.issued_us)
+        self._positions.judge(consumer, PendingClaim(self._positions, self.counters, consumer, opened, job, then))
 
 
 def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:

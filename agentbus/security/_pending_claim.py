@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..transports._interface import Job, Opened, Repeated
-from ._replay_claim_store import ClaimedJob, ClaimStore, PendingDelivery, page_of
+from ._replay_claim_store import ClaimedJob, ClaimStore, page_of
 from ._replay_claims import FIRST, ClaimVerdict
 
 
@@ -22,14 +22,14 @@ class ClaimCounters(Protocol):
 class PendingClaim:
     """The claim of one delivery, which is completed when the delivery is acknowledged or discarded.
 
-    Hundreds of deliveries wait for their claims at once. This object is therefore also the callback for the verdict,
-    because closures would give the garbage collector several more objects to scan for each delivery.
+    Hundreds of deliveries wait for their claims at once. This one object is therefore also the store's `Claimant`,
+    because the garbage collector would scan every further object of each delivery.
 
     Args:
         consumer, opened, job, then: See `FrameGuard.claim`.
     """
 
-    __slots__ = ("_consumer", "_counters", "_job", "_number", "_page", "_source", "_store", "_stream", "_then")
+    __slots__ = ("_consumer", "_counters", "_source", "_store", "_then", "issued_us", "job", "number", "page", "stream")
 
     def __init__(
         self,
@@ -40,25 +40,21 @@ class PendingClaim:
         job: Job,
         then: Callable[[Job, AgentBusError | None], None],
     ) -> None:
-        self._job = job
+        self.job = job
         self._store = store
         self._counters = counters
         self._consumer = consumer
         self._source = opened.source
-        self._number = opened.number
-        self._page, self._stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
+        self.number = opened.number
+        self.issued_us = opened.issued_us
+        self.page, self.stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
         self._then: Callable[[Job, AgentBusError | None], None] | None = then
 
-    def claim(self, issued_us: int) -> None:
-        """Ask the store for a verdict. `issued_us` is the time of the event's signature."""
-        delivery = PendingDelivery(self._page, self._stream, self._number, self._job, issued_us, self)
-        self._store.judge(self._consumer, delivery)
-
-    def __call__(self, verdict: ClaimVerdict | AgentBusError) -> None:
+    def then(self, verdict: ClaimVerdict | AgentBusError, /) -> None:
         """Pass the verdict to the callback."""
         then, self._then = self._then, None  # The callback's owner will refer to this object, which would form a cycle.
         assert then is not None
-        job, counters = self._job, self._counters
+        job, counters = self.job, self._counters
         if verdict is FIRST:
             then(ClaimedJob(job, self._complete), None)
         elif verdict is ClaimVerdict.AGAIN:
@@ -77,4 +73,4 @@ class PendingClaim:
             then(job, refusal(f"a durable frame of {self._source!r} on {job.subject!r}: {verdict.value}"))
 
     def _complete(self) -> None:
-        self._store.complete(self._consumer, self._page, self._stream, self._number, self._job.sequence)
+        self._store.complete(self._consumer, self.page, self.stream, self.number, self.job.sequence)

@@ -17,7 +17,7 @@ node forgets a stream, no node refuses an event for which any node still has an 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from struct import Struct, error
 
 from ..errors import StorageFailed
@@ -75,8 +75,12 @@ class Page:
 
     def forgets(self, stream: bytes, issued_us: int) -> bool:
         """Return whether this page may have forgotten an event of this stream with this time of issue."""
+        return issued_us <= self.floor_of(stream)
+
+    def floor_of(self, stream: bytes) -> int:
+        """Return the newest time of issue at which this page may have forgotten an event of this stream."""
         found = self._streams.get(stream)
-        return issued_us <= (self.floor_us if found is None else found.floor_us)
+        return self.floor_us if found is None else found.floor_us
 
     def opened(self, stream: bytes) -> Claims:
         """Return the claims of a stream, and open the stream if it is unknown."""
@@ -169,20 +173,31 @@ class SharedPage:
 
     def claim(self, stream: bytes, number: int, place: int, issued_us: int) -> ClaimVerdict:
         """Return the verdict on a delivery. The first delivery of a number to any node claims its place."""
-        forgotten = self.own.forgets(stream, issued_us)
-        for other in self._others:
-            forgotten = forgotten or other.forgets(stream, issued_us)
-        if forgotten and all(page.claims(stream) is None for page in (self.own, *self._others)):
-            return ClaimVerdict.FORGOTTEN  # A refused event must not use space on the page.
+        return self.claim_all(stream, [(number, place, issued_us)])[0]
+
+    def claim_all(self, stream: bytes, deliveries: Sequence[tuple[int, int, int]]) -> list[ClaimVerdict]:
+        """Like `claim`, for several deliveries of one stream, each given as its number, place and time of issue."""
+        pages = (self.own, *self._others)
+        floor_us = max(page.floor_of(stream) for page in pages)
+        forgotten = all(issued_us <= floor_us for _, _, issued_us in deliveries)
+        if forgotten and all(page.claims(stream) is None for page in pages):
+            return [ClaimVerdict.FORGOTTEN] * len(deliveries)  # A refused event must not use space on the page.
         shared = self._shared(stream)
-        found = shared.look(number, place)
-        if found is FIRST:
-            if forgotten:
-                return ClaimVerdict.FORGOTTEN
-            shared.take(number, place)
-        if found in _HANDLED:
-            self._used |= self.own.used(stream, issued_us)
-        return found
+        verdicts: list[ClaimVerdict] = []
+        newest_us = -1
+        for number, place, issued_us in deliveries:
+            found = shared.look(number, place)
+            if found is FIRST:
+                if issued_us <= floor_us:
+                    found = ClaimVerdict.FORGOTTEN
+                else:
+                    shared.take(number, place)
+            if issued_us > newest_us and found in _HANDLED:
+                newest_us = issued_us
+            verdicts.append(found)
+        if newest_us >= 0:
+            self._used |= self.own.used(stream, newest_us)
+        return verdicts
 
     def written(self) -> None:
         """Record that the page has been stored, and drop the streams that it has forgotten."""

@@ -26,7 +26,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
-from typing import NamedTuple
+from itertools import groupby, repeat
+from operator import attrgetter
+from typing import NamedTuple, Protocol
 
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
@@ -46,8 +48,25 @@ REST_S = 1.0
 """Seconds without a delivery after which completions are written on their own."""
 
 
+class Claimant(Protocol):
+    """A delivery that waits for its verdict. `PendingDelivery` describes the attributes."""
+
+    @property
+    def page(self) -> str: ...
+    @property
+    def stream(self) -> bytes: ...
+    @property
+    def number(self) -> int: ...
+    @property
+    def job(self) -> Job: ...
+    @property
+    def issued_us(self) -> int: ...
+    @property
+    def then(self) -> Callable[[ClaimVerdict | AgentBusError], None]: ...
+
+
 class PendingDelivery(NamedTuple):
-    """A delivery that waits for its verdict.
+    """A `Claimant` that is a plain record.
 
     Attributes:
         page, stream: The location of its claims. See `page_of`.
@@ -86,7 +105,7 @@ class _ConsumerBacklog:
     __slots__ = ("deliveries", "pages", "task", "wake")
 
     def __init__(self) -> None:
-        self.deliveries: list[PendingDelivery] = []
+        self.deliveries: list[Claimant] = []
         self.pages: OrderedDict[str, _CachedPage] = OrderedDict()
         self.task: asyncio.Task[None] | None = None
         self.wake = asyncio.Event()
@@ -144,7 +163,7 @@ class ClaimStore:
         self._lines: dict[str, _ConsumerBacklog] = {}
         self._closed = False
 
-    def judge(self, consumer: str, delivery: PendingDelivery) -> None:
+    def judge(self, consumer: str, delivery: Claimant) -> None:
         """Queue a delivery. Its callback `then` is called from the event loop, in delivery order."""
         line = self._lines.get(consumer)
         if line is None:
@@ -156,7 +175,7 @@ class ClaimStore:
     def complete(self, consumer: str, page: str, stream: bytes, number: int, place: int) -> None:
         """Record that a claimed event has been handled."""
         line = self._lines[consumer]
-        line.kept(page).completed.append((stream, number, place))
+        (line.pages.get(page) or line.kept(page)).completed.append((stream, number, place))
         if line.task is None:
             self._go_on(consumer, line)
 
@@ -192,19 +211,21 @@ class ClaimStore:
         """Judge a batch of pending deliveries, and call their callbacks."""
         batch = line.deliveries[:BATCH]
         del line.deliveries[:BATCH]
-        pages: dict[str, list[PendingDelivery]] = {}
-        for delivery in batch:
-            pages.setdefault(delivery.page, []).append(delivery)
+        pages: dict[str, list[Claimant]] = {}
+        for page, run in groupby(batch, attrgetter("page")):
+            pages.setdefault(page, []).extend(run)
         judged = await asyncio.gather(
             *(self._commit(consumer, page, line.kept(page), part) for page, part in pages.items())
         )
-        verdicts = dict(zip(pages, judged, strict=True))
+        verdicts = {
+            page: repeat(found) if isinstance(found, AgentBusError) else iter(found)
+            for page, found in zip(pages, judged, strict=True)
+        }
         for delivery in batch:
-            verdict = verdicts[delivery.page]
-            delivery.then(verdict if isinstance(verdict, AgentBusError) else verdict.pop(0))
+            delivery.then(next(verdicts[delivery.page]))
 
     async def _commit(
-        self, consumer: str, page: str, kept: _CachedPage, deliveries: list[PendingDelivery]
+        self, consumer: str, page: str, kept: _CachedPage, deliveries: list[Claimant]
     ) -> list[ClaimVerdict] | AgentBusError:
         """Claim the deliveries. Returns a verdict for each, or the error that prevented the verdicts."""
         try:
@@ -218,7 +239,7 @@ class ClaimStore:
         except AgentBusError as failure:
             return failure
 
-    async def _attempt(self, name: str, kept: _CachedPage, deliveries: list[PendingDelivery]) -> list[ClaimVerdict]:
+    async def _attempt(self, name: str, kept: _CachedPage, deliveries: list[Claimant]) -> list[ClaimVerdict]:
         claims, kept.claims = kept.claims, None  # The stored state is unknown until the write is acknowledged.
         if claims is None:
             await self._read(name, kept)
@@ -226,7 +247,9 @@ class ClaimStore:
         completed = kept.completed[:]
         for stream, number, place in completed:
             claims.own.complete(stream, number, place)
-        found = [claims.claim(one.stream, one.number, one.job.sequence, one.issued_us) for one in deliveries]
+        found: list[ClaimVerdict] = []
+        for stream, run in groupby(deliveries, attrgetter("stream")):
+            found += claims.claim_all(stream, [(one.number, one.job.sequence, one.issued_us) for one in run])
         if claims.changed or (completed and not deliveries):
             self._writes += 1
             stored = await self._transport.store(

@@ -27,7 +27,7 @@ fixed offsets allow only one interpretation.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from hashlib import sha256
 from struct import Struct, error
@@ -42,6 +42,11 @@ MAX_ENROLMENT = 4096
 MAX_SOURCE = 255
 _NUMBERS = Struct(">BQQQQBH")
 _LENGTH = Struct(">H")
+_NUMBER = Struct(">Q")
+_NUMBER_AT = Struct(">BQQQ").size
+"""The offset of the number, counted from the flags."""
+_BEFORE_NUMBER = SIGNATURE + _NUMBER_AT
+AFTER_NUMBER = _BEFORE_NUMBER + _NUMBER.size
 _START = SIGNATURE + _NUMBERS.size
 _DURABLE, _BEGINS, _SHARED = 1, 2, 4
 _VALID_FLAGS = (0, _DURABLE, _BEGINS, _DURABLE | _BEGINS, _DURABLE | _SHARED, _DURABLE | _BEGINS | _SHARED)
@@ -85,6 +90,13 @@ def packed(header: Header, *, shared: bool = False) -> bytes:
     return b"".join((numbers, source, header.enrolment))
 
 
+def shared_heads(header: Header, numbers: Iterable[int]) -> list[bytes]:
+    """Like `packed`, for frames that share a signature and whose headers differ only in their numbers."""
+    head = packed(header, shared=True)
+    before, after = head[:_NUMBER_AT], head[_NUMBER_AT + _NUMBER.size :]
+    return [before + number + after for number in map(_NUMBER.pack, numbers)]
+
+
 def packed_proof(proof: bytes) -> bytes:
     """Return the bytes between the enrolment and the body of a frame with a shared signature."""
     return b"%c%b" % (len(proof) // HASH_BYTES, proof)
@@ -92,24 +104,42 @@ def packed_proof(proof: bytes) -> bytes:
 
 def parsed(sealed: bytes) -> tuple[Header, int]:
     """Return the unverified header and the offset of the body. Raises `Unauthorized`."""
-    if len(sealed) < _START:
-        raise Unauthorized(f"not a signed frame: {len(sealed)} bytes")
-    flags, issued_us, expires_us, epoch, number, names, enrolled = _NUMBERS.unpack_from(sealed, SIGNATURE)
+    size = len(sealed)
+    if size < _START:
+        raise Unauthorized(f"not a signed frame: {size} bytes")
+    flags, issued_us, expires_us, epoch, _, names, enrolled = _NUMBERS.unpack_from(sealed, SIGNATURE)
     middle = _START + names
     end: int = middle + enrolled
-    if flags not in _VALID_FLAGS or number == 0 or len(sealed) < end or enrolled > MAX_ENROLMENT:
+    if flags not in _VALID_FLAGS or size < end or enrolled > MAX_ENROLMENT:
         raise Unauthorized("not a signed frame: its header is not valid")
     source = _name(sealed[_START:middle])
     durable, begins = flags & _DURABLE != 0, flags & _BEGINS != 0
-    proof, start = b"", end
-    if flags & _SHARED:
-        hashes = sealed[end] if len(sealed) > end else 0
-        start = end + 1 + hashes * HASH_BYTES
-        if not 0 < hashes <= MAX_PROOF or len(sealed) < start:
-            raise Unauthorized("not a signed frame: the proof of its shared signature is not valid")
-        proof = sealed[end + 1 : start]
+    number, proof, start = own_fields(sealed, end)
     fields = (source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end], proof)
     return new_tuple(Header, fields), start
+
+
+def common_bytes(sealed: bytes, header: Header) -> tuple[bytes, bytes]:
+    """Return the bytes before the number, and those from `AFTER_NUMBER` to the end of the enrolment.
+
+    A sender's frames with one shared signature have these bytes in common.
+    """
+    return sealed[:_BEFORE_NUMBER], sealed[AFTER_NUMBER : _START + len(header.source) + len(header.enrolment)]
+
+
+def own_fields(sealed: bytes, end: int) -> tuple[int, bytes, int]:
+    """Return the number, the proof and the offset of the body. The enrolment ends at `end`. Raises `Unauthorized`."""
+    (number,) = _NUMBER.unpack_from(sealed, _BEFORE_NUMBER)
+    if number == 0:
+        raise Unauthorized("not a signed frame: its header is not valid")
+    if not sealed[SIGNATURE] & _SHARED:
+        return number, b"", end
+    size = len(sealed)
+    hashes = sealed[end] if size > end else 0
+    start = end + 1 + hashes * HASH_BYTES
+    if not 0 < hashes <= MAX_PROOF or size < start:
+        raise Unauthorized("not a signed frame: the proof of its shared signature is not valid")
+    return number, sealed[end + 1 : start], start
 
 
 @lru_cache(maxsize=1024)  # Every frame of a sender repeats its name.
@@ -131,10 +161,15 @@ def frame_hash(subject: str, reply: str, head: bytes, body: bytes | memoryview) 
     `head` is the result of `packed`. It is hashed separately from `body`, to avoid copying the body.
     """
     try:
-        to, back = subject.encode(), reply.encode()
-        address = _LENGTH.pack(len(to)) + to + _LENGTH.pack(len(back)) + back
+        address = _address(subject, reply)
     except (UnicodeEncodeError, error):
         raise Unauthorized(f"a subject that can't be signed: {subject[:40]!r}..., {reply[:40]!r}...") from None
     hashed = sha256(address + head)
     hashed.update(body)
     return hashed.digest()
+
+
+@lru_cache(maxsize=16)  # The events of a burst repeat their subject.
+def _address(subject: str, reply: str) -> bytes:
+    to, back = subject.encode(), reply.encode()
+    return _LENGTH.pack(len(to)) + to + _LENGTH.pack(len(back)) + back

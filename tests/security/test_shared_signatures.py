@@ -63,6 +63,30 @@ def test_no_byte_of_a_frame_can_be_changed_or_cut_off(known):
     assert opened(reader, genuine, subject)[0] == frames[2][0]
 
 
+def test_frames_of_one_stream_are_numbered_consecutively_across_trees():
+    sender, reader, frames = guard("a"), guard("c"), [(b"event", LOG, "a")] * 70
+    sealed = [*sender.seal_all(frames, epoch=1), *sender.seal_all(frames[:3], epoch=1)]
+    assert [opened(reader, each, LOG)[1].number for each in sealed] == list(range(1, 74))
+
+
+def test_a_header_that_was_checked_does_not_admit_an_altered_expired_or_live_frame():
+    clock = Clock()
+    first, second = guard("a", clock=clock).seal_all([(b"event", LOG, "a")] * 2, epoch=1)
+    reader = guard("c", clock=clock)
+    altered = [second[:at] + bytes([second[at] ^ 2]) + second[at + 1 :] for at in range(len(second))]
+    for wrong in (*altered, *(second[:at] for at in range(len(second)))):
+        opened(reader, first, LOG)
+        with pytest.raises(Unauthorized):
+            opened(reader, wrong, LOG)
+    assert reader.counters.refused == 2 * len(second)
+    opened(reader, first, LOG)
+    with pytest.raises(Unauthorized, match="arrived as a live one"):
+        opened(reader, second, LOG, durable=False)
+    clock.now += 31 * 86400
+    with pytest.raises(Unauthorized, match="too late"):
+        opened(reader, second, LOG)
+
+
 @pytest.mark.parametrize("batch_signatures", [False, True])
 @pytest.mark.parametrize("options", [{}, {"timeout_s": 30.0}], ids=["plain", "with options"])
 async def test_events_keep_their_order_and_are_handled_once_despite_retries_and_copies(url, batch_signatures, options):
