@@ -32,7 +32,7 @@ from typing import NamedTuple, Protocol
 
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
-from ..transports._interface import Job, JobView, StoredMessage, Transport
+from ..transports._interface import Job, StoredMessage, Transport
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
 from ._replay_claims import ClaimVerdict
 
@@ -314,19 +314,31 @@ def page_of(key: bytes, epoch: int, source: str, subject: str) -> tuple[str, byt
     return f"{sha256(key).hexdigest()[:32]}{stream[-1] % PAGES:02x}", stream[:NAME_BYTES]
 
 
-class ClaimedJob(JobView):
-    """A delivery that calls `done` when it is acknowledged or discarded."""
+class ClaimedJob:
+    """A delivery that calls `done` when it is acknowledged or discarded. Implements `Job`.
 
-    __slots__ = ("_done",)
+    It copies the job's attributes, which a worker reads several times for each event.
+    """
+
+    __slots__ = ("_done", "_job", "attempt", "body", "headers", "sequence", "stored_at", "subject")
 
     def __init__(self, job: Job, done: Callable[[], None]) -> None:
         self._job = job
         self._done = done
+        self.subject, self.body, self.headers = job.subject, job.body, job.headers
+        self.sequence, self.attempt = job.sequence, job.attempt
+        self.stored_at: object = getattr(job, "stored_at", None)
 
     def ack(self) -> None:
         self._job.ack()
         self._done()
 
+    def retry(self, delay_s: float = 0.0) -> None:
+        self._job.retry(delay_s)
+
     def discard(self) -> None:
         self._job.discard()
         self._done()
+
+    def progress(self) -> None:
+        self._job.progress()
