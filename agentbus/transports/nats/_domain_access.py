@@ -67,7 +67,7 @@ class DomainAccess:
             view._stream = stream = JetStream(self._stream.wire, self._stream.inbox)
             stream.routes = {"$JS.API.": f"$JS.{domain}.API.", "$KV.": f"$JS.{domain}.API.$KV."}
             stream.hint = (
-                f"Site {self.domain!r} needs the uplink to reach the storage of {domain!r}. Check the uplink with "
+                f"A node at {self.domain!r} needs the uplink to reach the storage of {domain!r}. Check the uplink with "
                 "`agentbus site ls`"
             )
             view._storing, view._reading = StreamPublisher(stream), StreamMessageApi(stream)
