@@ -220,7 +220,7 @@ def test_a_learner_that_stays_alone_says_so(monkeypatch: pytest.MonkeyPatch) -> 
     async def scenario(sim: Simulation) -> None:
         learner = gossip(3.0, rounds=3)
         await sim.node("n", agents=[learner])
-        with pytest.raises(TooFewReplies, match="1 of 2 learners came"):
+        with pytest.raises(TooFewReplies, match="1 of 2 learners joined"):
             await learner.finished()
         assert len([entry for entry in sim.logs if entry["event"] == "waits for other learners"]) == 1
 
