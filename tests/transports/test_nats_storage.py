@@ -240,5 +240,5 @@ async def test_the_largest_value_can_be_stored(nats_servers: Callable[..., NatsS
 
 async def test_a_server_without_jetstream_is_told(nats_servers: Callable[..., NatsServer]) -> None:
     async with Node(nats_servers(jetstream=False).start().url) as node:
-        with pytest.raises(StorageFailed, match=r"(?i)jetstream (is )?enabled"):
+        with pytest.raises(StorageFailed, match=r"has no JetStream.*enable jetstream on the server"):
             await node.publish(Int64Value(), durable=True, timeout_s=0.5)
