@@ -17,7 +17,7 @@ async def set_up_streams(
 ) -> None:
     """Create the streams of one place, and make their sources match `place` exactly. The call can be repeated.
 
-    The place may be another one than that of the transport's server.
+    The transport may be connected to the server of a different place.
 
     Raises:
         StorageFailed, NotConnected, Unauthorized.

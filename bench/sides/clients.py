@@ -199,7 +199,7 @@ async def publish_on_schedule(
 
 
 async def answer_requests(channel: Channel, *, client: str, url: str, realm: str) -> dict[str, Any]:
-    """Answers requests until it is told to stop."""
+    """Answers requests until the benchmark stops this process."""
 
     async def ignore(sample: Sample) -> None: ...
 
