@@ -182,7 +182,7 @@ class FramedStreamWriter(ReplyStreamWriter):
                 self._go_on()
 
     async def _say(self, part: Message) -> None:
-        raise NotImplementedError
+        raise NotImplementedError  # never called, because this class overrides `_say_all`
 
     async def _say_large(self, payload: bytes, number: int) -> None:
         """Sends a chunk that exceeds the broker's size limit."""
@@ -328,7 +328,7 @@ class DiscardingStreamWriter(ReplyStreamWriter):
                 return
 
     async def _say(self, part: Message) -> None:
-        raise NotImplementedError
+        raise NotImplementedError  # never called, because this class overrides `_say_all`
 
     def _end(self) -> None: ...
 
