@@ -1,8 +1,9 @@
 """Comparisons with other tools, and a load test for your own server.
 
-* ``python -m bench``: the comparisons. `frame` says what a figure is and runs its rounds, one module in `figures` each;
-  what is measured is in `sides`, run by `child` in processes of their own; `table`, `document` and `plot` tell it.
-* ``python -m bench.load``: the load test.
+* ``python -m bench`` runs the comparisons. `frame` defines a figure and runs its rounds, and `figures` has a module for
+  each figure. The measured code is in `sides`, and `child` runs it in separate processes. `table`, `document` and
+  `plot` report the results.
+* ``python -m bench.load`` runs the load test.
 
-Never imported by the package.
+The agentbus package never imports this package.
 """

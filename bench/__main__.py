@@ -1,4 +1,4 @@
-"""``python -m bench``: all comparisons, or some; a table, JSON and a plot."""
+"""``python -m bench``: run all or some of the comparisons, print a table, and write JSON and a plot."""
 
 from __future__ import annotations
 
@@ -20,19 +20,20 @@ from .processes import ROOT
 RESULTS = ROOT / "bench" / "results" / "comparisons.json"
 QUICK_ROUNDS = 1
 UNSEEN_WIDTH = 200
-"""Columns of the table where there is no terminal to ask."""
+"""The width of the table when the output is not a terminal."""
 BAD = frozenset({"failed", "lost"})
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     names = [figure.name for figure in FIGURES]
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=names, metavar="NAME", help=f"some of: {', '.join(names)}")
-    parser.add_argument("--rounds", type=int, help="rounds of each figure; by default 5")
-    parser.add_argument("--quick", action="store_true", help="one round of few messages: whether it works, no numbers")
-    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument(
+        "--only", nargs="+", choices=names, metavar="NAME", help=f"run only these figures: {', '.join(names)}"
+    )
+    parser.add_argument("--rounds", type=int, help="number of rounds for each figure (default: 5)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with one round of few messages")
+    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"output file (default: {RESULTS})")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
@@ -49,8 +50,10 @@ async def run(figures: Sequence[Figure], rounds: int | None, quick: bool, consol
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs, prints and writes. Returns 1 when a figure failed or messages were lost, and, with ``--check``, when a bar
-    was missed."""
+    """Run the comparisons, and print and write the results.
+
+    Returns 1 if a figure failed or messages were lost. With ``--check``, a missed bar also returns 1.
+    """
     asked = arguments(argv)
     console = Console(width=None if sys.stdout.isatty() else UNSEEN_WIDTH)
     figures = [figure for figure in FIGURES if not asked.only or figure.name in asked.only]
@@ -62,7 +65,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     asked.json.write_text(json.dumps(table.document(outcomes, about, preliminary), indent=1) + "\n")
     page = asked.json.with_suffix(".html")
     page.write_text(plot.page(outcomes, about, preliminary))
-    console.print(f"written: {asked.json} and {page.name}", markup=False, soft_wrap=True)
+    console.print(f"Wrote {asked.json} and {page.name}", markup=False, soft_wrap=True)
     bad = BAD | {"missed"} if asked.check else BAD
     return int(any(row.verdict in bad for outcome in outcomes for row in outcome.rows))
 

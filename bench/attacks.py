@@ -1,6 +1,6 @@
-"""What `bench.security` tries on a node with a guard, through a bare connection.
+"""The attacks that `bench.security` sends to a guarded node through a raw connection.
 
-An attack counts as accepted when a handler has seen it, or a requester has taken it for an answer.
+An attack counts as accepted if a handler receives it, or if a requester accepts it as a reply.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ LOG = f"{REALM}.log.{full_name(Sample).replace('.', '-')}"
 CHUNK = 256
 CAPTURED = 256
 SETTLE_S = 0.02
-"""After which what was let in has been handled, seconds."""
+"""The seconds to wait until all accepted frames have been handled."""
 Outcome = tuple[str, int, int, str]
-"""The name of an attack, how many were tried, how many were accepted, and what is to be known of them."""
+"""The name of an attack, the number of attempts, the number of accepted attempts, and a note."""
 
 _brokers = count()
 
 
 class Clock:
-    """Seconds since 1970, as it is told."""
+    """A fake clock that returns a Unix time, which the benchmark can advance."""
 
     def __init__(self) -> None:
         self.now = 1_800_000_000.0
@@ -49,7 +49,7 @@ class Clock:
 
 @dataclass(eq=False)
 class Target(Agent):
-    """Counts what it is given."""
+    """Counts the messages that it handles."""
 
     seen: list[int] = field(default_factory=lambda: [0])
     fails: int = 0
@@ -81,14 +81,14 @@ class Captured:
 
 
 class Attacker:
-    """A bare connection to the realm's broker, which hears everything and says anything.
+    """A raw connection to the realm's broker, which can receive and send any frame.
 
     Args:
-        wire: the connection.
-        clock: what all nodes go by.
+        wire: The connection.
+        clock: The clock that all nodes use.
 
     Attributes:
-        events, questions: what the last honest traffic was.
+        events, questions: The honest frames that were captured last.
     """
 
     def __init__(self, wire: Transport, clock: Clock) -> None:
@@ -124,7 +124,7 @@ class Attacker:
         assert len(self.events) == len(self.questions) == CAPTURED
 
     async def tries(self, node: Node, seen: list[int], attempts: int, make: Callable[[], Captured]) -> int:
-        """Sends so many frames; returns how many of them were handled."""
+        """Send `attempts` frames, and return how many of them were handled."""
         before, frames = seen[0], node.statistics().frames_received
         for start in range(0, attempts, CHUNK):
             for _ in range(min(CHUNK, attempts - start)):
@@ -146,10 +146,10 @@ class Attacker:
         await asyncio.sleep(SETTLE_S)
         return seen[0] - before
 
-    # -- what it sends -------------------------------------------------------------------------------------------------
+    # -- attack frames -------------------------------------------------------------------------------------------------
 
     def forged(self) -> Captured:
-        """By a key of no issuer, with another's enrolment, unsigned, or bytes of chance."""
+        """Return a frame with an unknown issuer, another node's enrolment, no signature, or random bytes."""
         self._number += 1
         frame = self.rng.choice(self.events)
         match self._number % 4:
@@ -163,7 +163,7 @@ class Attacker:
                 return replace(frame, body=SEALED + self.rng.randbytes(self.rng.randrange(400)))
 
     def named(self) -> Captured:
-        """By an enrolled node in another's name: inside the frame, or in the header above its own enrolment."""
+        """Return an enrolled node's frame that names another sender, in the body or in the header."""
         self._number += 1
         mine = own_frame(self.insider, "spy", self._number, inside="speaking")
         if self._number % 2:
@@ -174,23 +174,23 @@ class Attacker:
         return Captured(SAMPLE, SEALED + self._insiders_pair.sign(signable(SAMPLE, "", rest)) + rest, "")
 
     def altered(self) -> Captured:
-        """One bit is another."""
+        """Return a captured frame with one bit flipped."""
         frame = self.again()
         body = bytearray(frame.body)
         body[self.rng.randrange(2, len(body))] ^= 1 << self.rng.randrange(8)
         return replace(frame, body=bytes(body))
 
     def elsewhere(self) -> Captured:
-        """An event on another topic, without one, or to an agent by name."""
+        """Return a captured event that is sent to another topic, to no topic, or to an agent by name."""
         named = SAMPLE.replace(".ev.", ".to.target.")
         return replace(self.rng.choice(self.events), subject=self.rng.choice([f"{SAMPLE}.floor.9", SAMPLE, named]))
 
     def readdressed(self) -> Captured:
-        """A request whose answer is to go elsewhere."""
+        """Return a captured request with a different reply address."""
         return replace(self.rng.choice(self.questions), reply=f"{REALM}.in.insider.1_{self.rng.randrange(9**9)}_1")
 
     def again(self) -> Captured:
-        """As it was."""
+        """Return a captured frame unchanged."""
         return self.rng.choice(self.rng.choice([self.events, self.questions]))
 
 
@@ -203,7 +203,7 @@ def mallorys(clock: Clock) -> Guard:
 
 
 def own_frame(guard: Guard, source: str, number: int, subject: str = SAMPLE, inside: str = "") -> bytes:
-    """A frame that a guard has sealed, which says inside that it is by `inside`."""
+    """Return a frame that `guard` has sealed. If `inside` is given, the body names it as the sender."""
     sample = Sample(room="x", number=number).SerializeToString()
     frame = Frame(full_name(Sample), inside or source, 1, 0, number, 0, [sample], [], [], [])
     body = encode_frame(frame)
@@ -211,7 +211,7 @@ def own_frame(guard: Guard, source: str, number: int, subject: str = SAMPLE, ins
 
 
 def impostor(captured: Captured, pair: KeyPair) -> bytes:
-    """A captured frame, its enrolment with it, signed by another key."""
+    """Return a captured frame that keeps its enrolment but is signed with another key."""
     sealed = captured.body[2:]
     header, start = parsed(sealed)
     rest = packed(header._replace(number=header.number + 10**6)) + sealed[start:]
@@ -219,7 +219,7 @@ def impostor(captured: Captured, pair: KeyPair) -> bytes:
 
 
 async def attacked(attempts: int) -> list[Outcome]:
-    """All attacks, so many in all, on a broker in memory."""
+    """Run all attacks on an in-memory broker. `attempts` is the total for all attacks."""
     url, clock, seen = f"memory://attacks-{next(_brokers)}", Clock(), [0]
     wire = open_transport(url, name="attacker")
     await wire.connect()
@@ -241,21 +241,21 @@ async def _first_life(
     found: list[Outcome] = []
     async with Node(url, realm=REALM, name="hearing", guard=guard, agents=agents) as node:
         await attacker.listen(speaking)
-        assert seen[0] == 2 * CAPTURED, "what is honest is handled"
+        assert seen[0] == 2 * CAPTURED, "the honest messages were not all handled"
         for name, make, told in (
-            ("forged", attacker.forged, "by a key of no issuer; with another's enrolment; unsigned; bytes of chance"),
-            ("in another's name", attacker.named, "by an enrolled node: the frame says so, or its header"),
-            ("altered", attacker.altered, "one bit"),
-            ("on another subject", attacker.elsewhere, "topic, none, by name"),
-            ("re-addressed", attacker.readdressed, "requests whose answer is to go elsewhere"),
-            ("replayed at once", attacker.again, ""),
+            ("forged", attacker.forged, "unknown issuer, another node's enrolment, no signature, or random bytes"),
+            ("impersonation", attacker.named, "an enrolled node names another sender in the body or the header"),
+            ("altered", attacker.altered, "one bit flipped"),
+            ("on another subject", attacker.elsewhere, "another topic, no topic, or an agent's name"),
+            ("re-addressed", attacker.readdressed, "requests with a different reply address"),
+            ("replayed immediately", attacker.again, ""),
         ):
             found.append((name, each, await attacker.tries(node, seen, each, make), told))
         taken = await answered_by_another(speaking, attacker.insider, attacker.wire, each)
-        found.append(("answers", each, taken, "to another's request: unsigned, and by an enrolled node"))
+        found.append(("forged replies", each, taken, "unsigned, or from an enrolled node that was not asked"))
         attacker.clock.now += 60.0
         passed = await attacker.tries(node, seen, each, attacker.again)
-        found.append(("replayed after the window", each, passed, "60 s later, to a window of 30 s"))
+        found.append(("replayed after the window", each, passed, "60 s later, with a window of 30 s"))
         stored = await durables(speaking, attacker.wire, seen)
         passed = await attacker.stores(guard, seen, each // 4, stored)
         found.append(("stored again", each // 4, passed, "durable events that had been completed"))
@@ -278,7 +278,7 @@ async def _second_life(
 
 
 async def answered_by_another(asking: Node, insider: Guard, wire: Transport, attempts: int) -> int:
-    """One request that is never answered, and so many answers to it by others; returns whether one was taken."""
+    """Send forged replies to a request that has no real responder. Return 1 if one was accepted, otherwise 0."""
     inbox = f"{REALM}.in.speaking.{asking.epoch:x}"
     heard: list[str] = []
     wire.subscribe(f"{REALM}.to.nobody-here.*", lambda s, b, r, h: heard.append(r))
@@ -307,7 +307,7 @@ async def answered_by_another(asking: Node, insider: Guard, wire: Transport, att
 
 
 async def durables(speaking: Node, wire: Transport, seen: list[int]) -> list[Captured]:
-    """Durable events, completed; returns their frames."""
+    """Publish durable events, wait until they are completed, and return their frames."""
     before = seen[0]
     for place in range(CAPTURED):
         await speaking.publish(Sample(room="x", number=place), durable=True)
@@ -322,7 +322,7 @@ async def durables(speaking: Node, wire: Transport, seen: list[int]) -> list[Cap
 
 
 async def until(condition: Callable[[], object], *, within_s: float = 120.0) -> None:
-    """Returns when it holds. Raises TimeoutError."""
+    """Wait until the condition is true. Raises TimeoutError."""
     async with asyncio.timeout(within_s):
-        while not condition():  # noqa: ASYNC110 - what is waited for has no event
+        while not condition():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.002)

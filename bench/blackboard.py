@@ -1,15 +1,16 @@
-"""``python -m bench.blackboard``: how soon a team knows the same, and what that costs.
+"""``python -m bench.blackboard``: how fast a team's blackboards converge, and how much traffic that takes.
 
-In virtual time, on the library's own simulation, with delays of 1 to 5 ms; all chance is decided by the seed. Times are
-in periods, the median and the greatest of the seeds: from the write until all boards are the same.
+The benchmark runs in the library's simulation, in virtual time, with delays of 1 to 5 ms. The seed determines all
+randomness. Times are counted in periods, from the write until all boards are equal. The table shows the median and the
+maximum over the seeds.
 
-* ``one``: one node writes one note;
-* ``all``: each node writes a note of its own and adds to one counter;
-* ``loss``: the same when a fifth of all messages is lost;
-* ``heal``: both halves have written 50 notes while they were cut off from one another; from the heal on;
-* ``newcomer``: a node begins, and there are 1,000 notes of 100 bytes;
-* ``rest``: bytes that a node sends in a period when there is nothing new, with its frame, with 1,000 notes;
-* ``busy``: the same while each node writes a note of 16 bytes in each period.
+* ``one``: one node writes one note.
+* ``all``: each node writes its own note and adds to a shared counter.
+* ``loss``: like ``all``, but a fifth of all messages are lost.
+* ``heal``: each half of a partitioned team writes 50 notes. The time starts when the partition ends.
+* ``newcomer``: a node joins a team that has 1,000 notes of 100 bytes.
+* ``rest``: the bytes that a node sends per period, including framing, with 1,000 notes and no changes.
+* ``busy``: the bytes that a node sends per period while each node writes a note of 16 bytes in every period.
 """
 
 from __future__ import annotations
@@ -45,11 +46,11 @@ TEAM = "team"
 PERIOD_S = local().period_s
 NOTES = 1_000
 WATCHED = 50
-"""Periods in which bytes are counted."""
+"""The number of periods during which bytes are counted."""
 
 
 class Mate(Agent):
-    """Has a policy, and so a seat."""
+    """An agent with a policy, which it needs to get a seat at the board."""
 
     @cooperative(Question, Answer)
     async def do(self, job: Question, ctx: Context) -> Answer:
@@ -61,23 +62,23 @@ class Mate(Agent):
 
 
 class Everyone:
-    """A view in which all nodes are alive: membership is measured elsewhere."""
+    """A membership view in which all nodes are alive. Membership has its own benchmark."""
 
     def __init__(self) -> None:
         self.nodes: list[str] = []
 
     def alive(self) -> Sequence[Peer]:
-        """All boards."""
+        """Return a peer for each board."""
         answers = (full_name(BoardStatusRequest),)
         return [Peer(id=PeerId(TEAM, 1), node=node, answers=answers) for node in self.nodes]
 
     def get(self, name: str) -> Peer | None:
-        """Nobody asks."""
+        """Return None. The benchmark never looks up a peer by name."""
         return None
 
 
 class Scales(FrameGuard):
-    """A guard of all nodes that trusts everybody, and weighs what is sent."""
+    """A guard, shared by all nodes, that trusts every sender and counts the frames and bytes that are sent."""
 
     def __init__(self) -> None:
         self.watcher: Watcher | None = None
@@ -86,30 +87,30 @@ class Scales(FrameGuard):
 
     @property
     def overhead(self) -> int:
-        """The sender and its epoch."""
+        """The bytes reserved for the sender's name and epoch."""
         return 100
 
     def begin(self, transport: Transport, *, realm: str, node: str, clock_us: Callable[[], int]) -> None:
-        """Of any node."""
+        """Do nothing when a node starts."""
 
     def end(self) -> None:
-        """Nothing to end."""
+        """Do nothing when a node stops."""
 
     def vouch(self, name: str) -> None:
-        """Anybody may speak."""
+        """Allow every name."""
 
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
-        """All is new."""
+        """Treat every job as new."""
         then(job, None)
 
     def seal(self, body: bytes, *, subject: str, reply: str, source: str, epoch: int, durable: bool) -> bytes:
-        """Weighs."""
+        """Count the frame, and prefix it with its sender and epoch."""
         self.frames += 1
         self.bytes += len(body)
         return f"{source}|{epoch}|".encode() + body
 
     def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
-        """As it says of itself."""
+        """Trust the sender and epoch that the frame states."""
         source, epoch, body = sealed.split(b"|", 2)
         return body, Opened(source.decode(), int(epoch), 1)
 
@@ -125,7 +126,7 @@ class Team:
         self.seats: list[Seat] = []
 
     async def join(self) -> None:
-        """One node more."""
+        """Add a node to the team."""
         board, mate = Blackboard(local()), Mate()
         name = f"n{len(self.boards)}"
         self.view.nodes.append(name)
@@ -141,7 +142,7 @@ class Team:
 
 
 async def gathered(sim: Simulation, size: int) -> Team:
-    """A team of so many, at rest."""
+    """Return an idle team of `size` nodes."""
     team = Team(sim)
     for _ in range(size):
         await team.join()
@@ -151,14 +152,14 @@ async def gathered(sim: Simulation, size: int) -> Team:
 
 
 async def one(sim: Simulation, size: int) -> float:
-    """One writes."""
+    """Return the periods to converge after one node writes."""
     team = await gathered(sim, size)
     team.seats[0].put("x", 1)
     return await team.periods()
 
 
 async def everybody(sim: Simulation, size: int, loss: float = 0.0) -> float:
-    """All write."""
+    """Return the periods to converge after all nodes write."""
     team = await gathered(sim, size)
     sim.link(delay_s=(0.001, 0.005), loss=loss)
     for index, seat in enumerate(team.seats):
@@ -168,12 +169,12 @@ async def everybody(sim: Simulation, size: int, loss: float = 0.0) -> float:
 
 
 async def lossy(sim: Simulation, size: int) -> float:
-    """All write, a fifth is lost."""
+    """Like `everybody`, but a fifth of the messages are lost."""
     return await everybody(sim, size, 0.2)
 
 
 async def heal(sim: Simulation, size: int) -> float:
-    """Two halves meet again."""
+    """Return the periods to converge after a partition ends."""
     team = await gathered(sim, size)
     sim.partition(team.view.nodes[: size // 2], [*team.view.nodes[size // 2 :], "broker"])
     for index in range(50):
@@ -185,7 +186,7 @@ async def heal(sim: Simulation, size: int) -> float:
 
 
 async def newcomer(sim: Simulation, size: int) -> float:
-    """One more comes to a full board."""
+    """Return the periods until a new node has a copy of a full board."""
     team = await gathered(sim, size)
     await fill(team)
     await team.join()
@@ -193,15 +194,15 @@ async def newcomer(sim: Simulation, size: int) -> float:
 
 
 async def fill(team: Team) -> None:
-    """A thousand notes, everywhere."""
+    """Write 1,000 notes, and wait until every board has them."""
     for index in range(NOTES):
         team.seats[0].put(f"note/{index}", "x" * 100)
     await team.periods()
-    await team.sim.sleep(60 * PERIOD_S)  # until it is no news any more
+    await team.sim.sleep(60 * PERIOD_S)  # until the notes are no longer spread as news
 
 
 async def rest(sim: Simulation, size: int) -> float:
-    """Bytes when nothing is new."""
+    """Return the bytes per node and period while nothing changes."""
     team = await gathered(sim, size)
     await fill(team)
     before = team.scales.bytes
@@ -210,7 +211,7 @@ async def rest(sim: Simulation, size: int) -> float:
 
 
 async def busy(sim: Simulation, size: int) -> float:
-    """Bytes when all write all the time."""
+    """Return the bytes per node and period while all nodes keep writing."""
     team = await gathered(sim, size)
     before = team.scales.bytes
     for index in range(WATCHED):
@@ -226,8 +227,8 @@ FIGURES: dict[str, tuple[Callable[[Simulation, int], Coroutine[Any, Any, float]]
     "loss": (lossy, "periods"),
     "heal": (heal, "periods"),
     "newcomer": (newcomer, "periods"),
-    "rest": (rest, "bytes a node and period"),
-    "busy": (busy, "bytes a node and period"),
+    "rest": (rest, "bytes per node and period"),
+    "busy": (busy, "bytes per node and period"),
 }
 
 
@@ -244,7 +245,7 @@ class Row:
 
 
 def measured(name: str, size: int, seeds: int) -> Row:
-    """One figure, from so many seeds. Raises what its simulation does, with the seed."""
+    """Measure one figure with `seeds` seeds. An error of the simulation propagates, and names its seed."""
     figure, unit = FIGURES[name]
 
     def run(seed: int) -> float:
@@ -255,19 +256,21 @@ def measured(name: str, size: int, seeds: int) -> Row:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs, prints and writes."""
+    """Run the benchmark, and print and write the results."""
     parser = argparse.ArgumentParser(prog="python -m bench.blackboard", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=list(FIGURES), default=list(FIGURES), metavar="NAME")
-    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, help="nodes; by default 8 32 128")
-    parser.add_argument("--seeds", type=int, default=SEEDS, help="by default 10; bytes are of one")
-    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}")
+    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, help="numbers of nodes (default: 8 32 128)")
+    parser.add_argument(
+        "--seeds", type=int, default=SEEDS, help="number of seeds (default: 10); byte counts use one seed"
+    )
+    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"output file (default: {RESULTS})")
     options = parser.parse_args(argv)
     rows: list[Row] = []
     for name in options.only:
         seeds = options.seeds if FIGURES[name][1] == "periods" else 1
         rows += [measured(name, size, seeds) for size in options.sizes]
-    table = Table(title="a team's board, in virtual time", title_justify="left")
-    for heading in ("figure", "nodes", "median", "greatest", "unit", "seeds"):
+    table = Table(title="Blackboard, in virtual time", title_justify="left")
+    for heading in ("figure", "nodes", "median", "max", "unit", "seeds"):
         table.add_column(heading)
     for row in rows:
         table.add_row(row.figure, str(row.nodes), number(row.median), number(row.greatest), row.unit, str(row.seeds))

@@ -1,4 +1,4 @@
-"""One nats-server for a run: on a free loopback port, with JetStream in a temporary folder, ended with the run."""
+"""Runs a nats-server for the duration of a benchmark, on a free loopback port, with JetStream in a temporary folder."""
 
 from __future__ import annotations
 
@@ -16,19 +16,22 @@ from agentbus.transports.embedded._guardian_launcher import find_server
 
 START_S = 60.0
 SERVE = '"$@" & server=$!; read how; kill -${how:-TERM} $server; wait $server'
-"""Runs a server for as long as whoever started it holds the other end of stdin, so that a killed run leaves none. A
-line there ends it by the signal of that name."""
+"""A shell script that runs a server until stdin is closed, so that a killed benchmark leaves no server behind.
+
+A line on stdin stops the server with the signal of that name.
+"""
 
 
 class Broker:
-    """A nats-server with its default settings and JetStream. When it is started again, it has the same port and store.
-    Made by `broker`.
+    """A nats-server with default settings and JetStream. Use `broker` to create one.
+
+    The server keeps its port and its store when it is restarted.
 
     Args:
-        folder: for its store, its configuration and its log.
+        folder: The folder for the server's store, configuration and log.
 
     Attributes:
-        url: where it is.
+        url: The server's address.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -40,7 +43,7 @@ class Broker:
         self._process: asyncio.subprocess.Process | None = None
 
     async def start(self) -> None:
-        """Starts it, and returns when it answers. Raises RuntimeError, with its log, when it doesn't in time."""
+        """Start the server, and wait until it accepts connections. Raises RuntimeError with its log on failure."""
         self._process = await asyncio.create_subprocess_exec(
             *("sh", "-c", SERVE, "sh", str(find_server()), "-c", str(self._config), "-l", str(self._log)),
             stdin=subprocess.PIPE,
@@ -51,7 +54,7 @@ class Broker:
         await _answers(self._port, self._process, self._log)
 
     async def stop(self, *, kill: bool = False) -> None:
-        """Ends it, if it runs: by SIGTERM, or by SIGKILL."""
+        """Stop the server if it is running, with SIGTERM or, if `kill` is set, with SIGKILL."""
         process, self._process = self._process, None
         if process is None:
             return
@@ -69,7 +72,7 @@ class Broker:
 
 @asynccontextmanager
 async def broker() -> AsyncGenerator[Broker]:
-    """A `Broker` that runs until the block is left. Raises as `Broker.start`."""
+    """Run a `Broker` during the block. Raises the same errors as `Broker.start`."""
     with tempfile.TemporaryDirectory(prefix="bench-nats-") as folder:
         made = Broker(Path(folder))
         try:
@@ -81,13 +84,13 @@ async def broker() -> AsyncGenerator[Broker]:
 
 @asynccontextmanager
 async def nats_server() -> AsyncGenerator[str]:
-    """The URL of a `Broker`, where it need not be started again. Raises as `Broker.start`."""
+    """Like `broker`, but yield only the URL, for callers that do not restart the server."""
     async with broker() as running:
         yield running.url
 
 
 def server_version() -> str:
-    """What ``nats-server --version`` says."""
+    """Return the version that ``nats-server --version`` prints."""
     said = subprocess.run([str(find_server()), "--version"], capture_output=True, text=True, timeout=10, check=True)
     return said.stdout.strip().removeprefix("nats-server: ")
 

@@ -1,11 +1,11 @@
 """A process that measures one side of a comparison: ``python -m bench.child MODULE:FUNCTION OPTIONS DEADLINE_S``.
 
-The function is a coroutine function that takes a `Channel` and the options, and returns its results. It is run on
-uvloop. Parent and child talk in lines of JSON, over the child's stdin and stdout; what else the child prints goes to
+FUNCTION is a coroutine function that takes a `Channel` and the options, and returns its results. It runs on uvloop.
+Parent and child exchange lines of JSON over the child's stdin and stdout. Anything else that the child prints goes to
 stderr.
 
-Invariant: the process ends when the function does, at the deadline (with a traceback), or when its parent has gone.
-It needs nothing but the standard library and uvloop, so that it runs in another virtual environment too.
+The process exits when the function returns, at the deadline (with a traceback), or when its parent exits. This module
+needs only the standard library and uvloop, so it also runs in other virtual environments.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ PARENT_GONE = 70
 
 
 class Channel:
-    """The child's way to its parent.
+    """The child's connection to its parent.
 
     Args:
-        out: where lines to the parent go.
+        out: The stream for lines to the parent.
 
     Attributes:
-        began_s: the processor time of this process when the parent last said something, seconds.
+        began_s: The CPU time of this process, in seconds, when it received the parent's last message.
     """
 
     def __init__(self, out: TextIO) -> None:
@@ -45,25 +45,28 @@ class Channel:
         self.began_s = 0.0
 
     def tell(self, word: str, **facts: Any) -> None:
-        """Sends one line: a word, and what belongs to it."""
+        """Send a message to the parent. `word` is the kind of message, and `facts` are its fields."""
         self._out.write(json.dumps({"word": word, **facts}) + "\n")
         self._out.flush()
 
     def ready(self) -> None:
-        """Tells the parent that a side is ready to be timed. It collects garbage first: the full collection that is due
-        after the imports takes 15 ms, and would fall into a short measurement of one side but not of the other."""
+        """Collect garbage, and then report to the parent that this side is ready to be timed.
+
+        The full collection that is due after the imports takes 15 ms. It would otherwise fall into a short measurement
+        of one side but not of the other.
+        """
         gc.collect()
         self.tell("ready")
 
     async def told(self, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """What the parent says next. Raises TimeoutError."""
+        """Return the parent's next message. Raises TimeoutError."""
         async with asyncio.timeout(timeout_s):
             told = await self._told.get()
         self.began_s = time.process_time()
         return told
 
     def listen(self) -> None:
-        """Begins to hear the parent, on a thread that sleeps in its read."""
+        """Start a thread that reads the parent's messages."""
         threading.Thread(target=self._read, name="parent", daemon=True).start()
 
     def _read(self) -> None:

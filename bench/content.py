@@ -1,14 +1,15 @@
-"""``python -m bench.content``: how fast content goes from node to node, and what faults do to it.
+"""``python -m bench.content``: how fast content is transferred between nodes, and how transfers survive faults.
 
-Each node is a process with a store of its own; all are on one nats-server.
+Each node is a process with its own store. All nodes use one nats-server.
 
-* ``rate``: one blob between two nodes, beside raw nats-py that asks for eight chunks at once;
-* ``many``: ten nodes that fetch a blob at once, and one after the other; also where the holder's link is slow;
-* ``slow``: a node behind a link of 1 MB/s, and whether `Membership` suspects anybody;
-* ``footer``: the bytes that the broker carries when a node reads the footer of a remote Parquet file;
-* ``kills``: the holder, the receiver or the broker is killed at some point; then a second attempt.
+* ``rate``: one blob between two nodes, compared with raw nats-py that requests eight chunks at a time.
+* ``many``: ten nodes fetch a blob concurrently, compared with one after another. This is repeated with the holder
+  behind a slow link.
+* ``slow``: the rate of a node behind a link of 1 MB/s, and whether `Membership` suspects any node.
+* ``footer``: the bytes that the broker carries when a node reads the footer of a remote Parquet file.
+* ``kills``: the holder, the receiver or the broker is killed during a download, and the download is then retried.
 
-``--quick`` takes small blobs and one round.
+``--quick`` uses small blobs and one round.
 """
 
 from __future__ import annotations
@@ -38,20 +39,20 @@ from .processes import Child, child
 MIB = 1 << 20
 DEADLINE_S = 3000.0
 SIZES = (10, 100, 1024)
-"""MiB of the blobs between two nodes."""
+"""The blob sizes of ``rate``, in MiB."""
 NODES = 10
 LINK = 1e6
 UPLINK = 10e6
-"""Bytes a second of slow links: of a receiver, and of a holder whom ten ask."""
+"""The bytes per second of the slow links: `LINK` for a receiver, and `UPLINK` for a holder that serves ten nodes."""
 SLICE = 8192
 LATE_S = 0.05
-"""Seconds by which a slow link's timer may be late without loss of its rate."""
+"""The seconds by which a slow link's timer may be late without lowering the link's rate."""
 FAULTS = ("holder", "receiver", "broker")
 AT_ONCE = 5
-"""Faults at a time: whoever loses its holder waits long for it."""
+"""The number of faults that are tested concurrently, because a node that loses its holder waits a long time."""
 
 Row = tuple[str, str, str]
-"""What, the figure, what is asked."""
+"""The description, the measured value and the required value."""
 
 
 def side(name: str, **options: Any) -> Any:
@@ -60,19 +61,19 @@ def side(name: str, **options: Any) -> Any:
 
 
 class Ground:
-    """A folder, and files and stores in it."""
+    """Creates files and stores in a folder."""
 
     def __init__(self, place: Path) -> None:
         self.place = place
         self._made = 0
 
     def fresh(self, kind: str) -> str:
-        """A path that is not taken."""
+        """Return an unused path."""
         self._made += 1
         return str(self.place / f"{kind}-{self._made}")
 
     def file(self, size: int) -> str:
-        """A file of random bytes, whole MiB."""
+        """Create a file of random bytes. The size is rounded down to whole MiB."""
         path, random = Path(self.fresh("blob")), Random(size)
         with path.open("wb") as out:
             for _ in range(size // MIB):
@@ -82,8 +83,10 @@ class Ground:
 
 @asynccontextmanager
 async def slow_link(url: str, rate: float, count: Callable[[int], None] = lambda _: None) -> AsyncGenerator[str]:
-    """A way to the server that carries `rate` bytes a second in each direction; yields its URL. `count` is called
-    with the size of all that it carries."""
+    """Run a proxy to the server that carries `rate` bytes per second in each direction, and yield its URL.
+
+    `count` is called with the size of each piece of data that the proxy forwards.
+    """
     port = int(url.rsplit(":", 1)[1])
     tasks: set[asyncio.Task[None]] = set()
 
@@ -115,7 +118,7 @@ async def slow_link(url: str, rate: float, count: Callable[[int], None] = lambda
 
 
 async def once(asker: Child) -> dict[str, Any]:
-    """Tells a process that is ready to go; its results."""
+    """Send the start signal to a process that is ready, and return its results."""
     asker.tell(go=True)
     return await asker.expect("done")
 
@@ -132,7 +135,7 @@ async def fetched(ground: Ground, url: str, root: str) -> dict[str, Any]:
 
 
 async def raw(ground: Ground, url: str, file: str) -> float:
-    """Seconds that nats-py takes."""
+    """Return the seconds that raw nats-py takes to transfer the file."""
     subject, target = ground.fresh("raw").rsplit("/", 1)[1], ground.fresh("target")
     async with side("raw_hold", url=url, subject=subject, file=file) as holder:
         await holder.expect("ready")
@@ -158,12 +161,12 @@ async def rate(ground: Ground, quick: bool, rounds: int, sizes: Sequence[int] = 
             await once(holder)
         ratio = median(b / a for a, b in zip(ours, theirs, strict=True))
         told = f"{ratio:.2f}x ({size / median(ours):.0f} and {size / median(theirs):.0f} MiB/s)"
-        yield f"{size} MiB between two nodes, beside raw nats-py", told, ">= 1x"
+        yield f"{size} MiB between two nodes, compared with raw nats-py", told, ">= 1x"
         os.unlink(file)
 
 
 async def many(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
-    """Ten nodes."""
+    """Compare ten concurrent downloads with ten sequential downloads."""
     for size, uplink in ((10, 0.0), (10, UPLINK)) if quick else ((100, 0.0), (50, UPLINK)):
         file = ground.file(size * MIB)
         ratios: list[float] = []
@@ -176,9 +179,9 @@ async def many(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
                 alone = sum([(await fetched(ground, url, root))["took_s"] for _ in range(NODES)])
                 ratios.append(alone / await at_once(ground, url, root))
             await once(holder)
-        link = f", the holder behind a link of {uplink / 1e6:g} MB/s" if uplink else ""
+        link = f", with the holder behind a link of {uplink / 1e6:g} MB/s" if uplink else ""
         yield (
-            f"{size} MiB to {NODES} nodes at once, beside one after the other{link}",
+            f"{size} MiB to {NODES} nodes concurrently, compared with sequentially{link}",
             f"{median(ratios):.1f}x",
             ">= 2.5x",
         )
@@ -186,7 +189,7 @@ async def many(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
 
 
 async def at_once(ground: Ground, url: str, root: str) -> float:
-    """Seconds until the last of ten nodes has it."""
+    """Return the seconds until all ten nodes have the blob."""
     folders = [ground.fresh("store") for _ in range(NODES)]
     async with AsyncExitStack() as stack:
         askers = [
@@ -216,7 +219,7 @@ async def slow(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
             suspicions += done["suspicions"]
         suspicions += (await once(holder))["suspicions"]
     yield "rate over a link of 1 MB/s", f"{median(rates):.2f}x", ">= 0.9x"
-    yield "nodes that were suspected meanwhile", str(suspicions), "0"
+    yield "nodes suspected during the download", str(suspicions), "0"
 
 
 async def footer(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
@@ -262,14 +265,14 @@ class Broker:
             await asyncio.sleep(0.02)
 
     async def kill(self) -> None:
-        """Ends it at once."""
+        """Kill the server, and wait until it has exited."""
         self._process.kill()
         await self._process.wait()
 
 
 @asynccontextmanager
 async def mortal() -> AsyncGenerator[Broker]:
-    """A `Broker` that runs."""
+    """Run a `Broker` during the block."""
     server = await asyncio.start_server(lambda _, __: None, "127.0.0.1", 0)
     broker = Broker(server.sockets[0].getsockname()[1])
     server.close()
@@ -281,7 +284,7 @@ async def mortal() -> AsyncGenerator[Broker]:
 
 
 async def kills(ground: Ground, quick: bool, rounds: int, points: int = 100) -> AsyncIterator[Row]:
-    """Somebody is killed when a part of the content is there. Several points are tried at once."""
+    """Kill a process when part of the content has arrived. Several kill points are tested concurrently."""
     size = 50 * MIB
     file, outcomes, again, kept = ground.file(size), dict[str, int](), 0, 0
     left = iter(range(points))
@@ -301,15 +304,15 @@ async def kills(ground: Ground, quick: bool, rounds: int, points: int = 100) -> 
             for broker in brokers:
                 group.create_task(some(broker))
     told = ", ".join(f"{count} {outcome}" for outcome, count in sorted(outcomes.items()))
-    yield f"killed at {points} points: the outcomes", told, "complete, or a typed error"
+    yield f"outcomes of kills at {points} points", told, "complete, or a typed error"
     yield "second attempts that succeeded", f"{again} of {points}", "all"
-    yield "second attempts that began with most of what was there", f"{kept} of {points}", ""
+    yield "second attempts that reused most of the downloaded data", f"{kept} of {points}", ""
 
 
 async def killed(
     ground: Ground, broker: Broker, store: str, file: str, who: str, mark: int
 ) -> tuple[str, dict[str, Any]]:
-    """One fault: the outcome of the download, and the results of the second attempt."""
+    """Inject one fault. Return the outcome of the download and the results of the second attempt."""
     folder = ground.fresh("store")
     async with AsyncExitStack() as stack:
         holder = await stack.enter_async_context(side("hold", url=broker.url, folder=store, file=file))
@@ -349,7 +352,7 @@ PARTS: dict[str, Callable[..., AsyncIterator[Row]]] = {
 async def run(
     only: list[str], quick: bool, rounds: int, more: dict[str, dict[str, Any]], console: Console
 ) -> list[Row]:
-    """Measures, and prints each figure as it comes. `more`: further options of each part."""
+    """Measure and print each figure. `more` holds additional options for each part."""
     rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="agentbus-content-", ignore_cleanup_errors=True) as place:
         for name in only:
@@ -363,10 +366,10 @@ def main() -> None:
     """Runs what the command line names."""
     parser = argparse.ArgumentParser(prog="python -m bench.content", description=(__doc__ or "").split("\n\n")[0])
     parser.add_argument("--only", nargs="+", choices=list(PARTS), default=list(PARTS))
-    parser.add_argument("--quick", action="store_true", help="small blobs, one round")
+    parser.add_argument("--quick", action="store_true", help="smoke test with small blobs and one round")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--sizes", type=int, nargs="+", default=SIZES, metavar="MIB", help="of the blobs of `rate`")
-    parser.add_argument("--points", type=int, default=100, help="at which somebody is killed")
+    parser.add_argument("--sizes", type=int, nargs="+", default=SIZES, metavar="MIB", help="blob sizes for `rate`")
+    parser.add_argument("--points", type=int, default=100, help="number of kill points for `kills`")
     parser.add_argument("--json", type=Path, metavar="FILE")
     asked = parser.parse_args()
     console = Console()

@@ -1,11 +1,12 @@
-"""``python -m bench.content_store``: what many small blocks cost in the content store, and how fast large ones are put.
+"""``python -m bench.content_store``: the cost of many small blocks in the store, and the write rate of large blocks.
 
-Small blocks are put, looked up, read, listed and collected, all in one tree and each in a tree of its own, at 100,000
-and at 1,000,000. The bar: a block takes no more processor time in the larger store than in the smaller one, but for
-`SLACK`; the time by the clock depends on who else uses the machine and its disk, and is told only. Large blocks are
-written next to a plain file, in turns; the bar is a part of that file's rate.
+Small blocks are put, looked up, read, listed and collected, in stores of 100,000 and 1,000,000 blocks. This is done
+with all blocks in one tree, and with a tree for each block. To meet the bar, a block may take at most `SLACK` times as
+much CPU time in the larger store as in the smaller one. Wall time has no bar, because it depends on other users of the
+machine and its disk. Large blocks are written alternately to the store and to a plain file, and their bar is a fraction
+of the file's rate.
 
-``--quick`` takes a hundredth. Exit status with ``--check``: 1 when a bar is missed.
+``--quick`` uses a hundredth of the blocks. With ``--check``, the exit status is 1 if a bar is missed.
 """
 
 from __future__ import annotations
@@ -32,17 +33,17 @@ from . import machine
 
 FEW, MANY, QUICK = 100_000, 1_000_000, 100
 SLACK = 1.5
-"""How much more processor time a block may take in the larger store: runs on one machine differ by as much."""
+"""The factor by which a block's CPU time may grow in the larger store. Runs on one machine vary by this much."""
 LARGE, COUNT, ROUNDS = 1 << 20, 512, 5
 PART = 0.7
-"""Of a plain file's rate, at which large blocks are written."""
+"""The fraction of a plain file's write rate that large blocks must reach."""
 ASKED = 1000
 """Blocks that are looked up at once."""
 READ = 100_000
-"""Blocks that are looked up and read at most: of a larger store the first ones, since each costs the same."""
+"""The maximum number of blocks to look up and read. Every block costs the same, so the first ones are used."""
 
 Cost = tuple[float, float]
-"""Microseconds of processor time for each block, and seconds by the clock for all that the step takes."""
+"""The CPU time per block in microseconds, and the wall time of the whole step in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +55,7 @@ class Row:
     many: float
     unit: str
     seconds: float | None = None
-    """By the clock, for the step in the larger store."""
+    """The wall time of the step in the larger store."""
     missed: bool
 
 
@@ -73,7 +74,7 @@ def one_tree(store: BlockStore, count: int) -> None:
 
 
 def many_trees(store: BlockStore, count: int) -> None:
-    """Puts each block into a tree of its own; they are committed together, as those of many who wait at once."""
+    """Put each block into its own tree. The trees are committed together, as with many concurrent writers."""
     for number in range(count):
         tree = store.begin(Tree(realm="bench"))
         cid, data = block(number)
@@ -88,7 +89,7 @@ ALL = [LARGE_BLOCKS, *KINDS]
 
 
 def steps(store: BlockStore, count: int, put: Callable[[BlockStore, int], None]) -> Iterator[tuple[str, Cost]]:
-    """What each step costs."""
+    """Yield the name and the cost of each step."""
     read = min(count, READ)
 
     def timed(what: str, work: Callable[[], object], blocks: int = count) -> tuple[str, Cost]:
@@ -124,7 +125,7 @@ def small(count: int, put: Callable[[BlockStore, int], None], folder: Path) -> d
 
 
 def large(folder: Path, count: int) -> tuple[float, float]:
-    """MB/s of a plain file and of the store, up to where a sync would begin; the medians of several rounds."""
+    """Return the median write rates of a plain file and of the store in MB/s, without the time to sync."""
     data = os.urandom(LARGE)
     plain: list[float] = []
     stored: list[float] = []
@@ -153,7 +154,7 @@ def run(folder: Path, kinds: Sequence[str], quick: bool, tell: Callable[[str], N
     if LARGE_BLOCKS in kinds:
         tell(LARGE_BLOCKS)
         plain, stored = large(folder, COUNT // QUICK if quick else COUNT)
-        what = f"{LARGE_BLOCKS}: plain file, store"
+        what = f"{LARGE_BLOCKS} (columns: plain file, store)"
         yield Row(what=what, few=plain, many=stored, unit="MB/s", missed=stored < PART * plain)
     for name in (kind for kind in KINDS if kind in kinds):
         tell(f"{few:,} blocks, {name}")
@@ -161,26 +162,24 @@ def run(folder: Path, kinds: Sequence[str], quick: bool, tell: Callable[[str], N
         tell(f"{many:,} blocks, {name}")
         for what, (cost, seconds) in small(many, KINDS[name], folder).items():
             before = small_store[what][0]
-            missed = cost > before * SLACK and cost > 1  # below a microsecond, the clock and the first call count
+            missed = cost > before * SLACK and cost > 1  # below a microsecond, the clock and the first call dominate
             yield Row(what=f"{name}: {what}", few=before, many=cost, unit="µs/block", seconds=seconds, missed=missed)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Measures and prints."""
     parser = argparse.ArgumentParser(prog="python -m bench.content_store", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a hundredth of the blocks: whether it works, no numbers")
-    parser.add_argument(
-        "--folder", type=Path, help="a folder on the disk to measure; by default the one for temporary files"
-    )
-    parser.add_argument("--only", nargs="+", choices=ALL, help="some of the figures")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures there, too")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument("--quick", action="store_true", help="smoke test with a hundredth of the blocks")
+    parser.add_argument("--folder", type=Path, help="a folder on the disk to measure (default: the temporary folder)")
+    parser.add_argument("--only", nargs="+", choices=ALL, help="run only these figures")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this file")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     asked = parser.parse_args(argv)
     console = Console()
     about = machine.description()
     with console.status("starting") as status:
         rows = list(run(asked.folder or Path(tempfile.gettempdir()), asked.only or ALL, asked.quick, status.update))
-    table = Table("figure", "fewer", "more", "unit", "seconds", "bar")
+    table = Table("figure", "smaller store", "larger store", "unit", "seconds", "bar")
     for row in rows:
         table.add_row(
             row.what,
@@ -192,7 +191,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         )
     console.print(table)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (1 << 20 if sys.platform == "darwin" else 1 << 10)
-    console.print(f"memory: {peak:,.0f} MiB at most" + (", preliminary: others used the machine" * machine.busy(about)))
+    console.print(f"peak memory: {peak:,.0f} MiB" + (" (preliminary, the machine was busy)" * machine.busy(about)))
     if asked.json:
         document = {"about": about, "memory MiB": peak, "rows": [asdict(row) for row in rows]}
         asked.json.write_text(json.dumps(document, indent=1) + "\n")

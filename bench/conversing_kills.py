@@ -1,6 +1,7 @@
-"""The process of a durable turn is killed at some point: does the turn end, and is anything paid for twice?
+"""Kills the process of a durable turn, and checks that the turn completes and that nothing is paid for twice.
 
-The turn has a model that a node hosts for others, and two tools. Its model server runs here, and notes each question.
+The turn uses two tools and a shared model that another node hosts. The model server runs in this process and records
+each request.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ DEADLINE_S = 900.0
 
 @dataclass(slots=True)
 class Questions:
-    """What the model was asked because of one turn.
+    """The requests that the model received during one turn.
 
     Attributes:
-        asked: the tools' results that each question had.
-        seen_s: when the results came here for the first time, by their number.
-        reached: set when so many questions have come.
+        asked: The number of tool results in each request.
+        seen_s: The time at which each number of tool results first arrived.
+        reached: For each number, an event that is set when that many requests have arrived.
     """
 
     asked: list[int] = field(default_factory=list[int])
@@ -52,12 +53,13 @@ class Outcome:
     """A turn whose process was killed.
 
     Attributes:
-        whole: it has ended with all of its answer.
-        before_end: the process was killed before that.
-        asked: how often the model's server was asked. Three times is right.
-        repeated: tools that were called again after the model had got their result. None is right.
-        cut_off: tools that were called again because the process died in them, or before their result was stored.
-        unstored: those of them that had done their work.
+        whole: Whether the turn completed with its whole answer.
+        before_end: Whether the process was killed before the turn completed.
+        asked: The number of requests to the model server. It should be 3.
+        repeated: The number of tools that were called again after the model had received their result. It should be 0.
+        cut_off: The number of tools that were called again because the process died during the call, or before the
+            result was stored.
+        unstored: The number of tools in `cut_off` that had finished their work.
     """
 
     whole: bool
@@ -69,17 +71,17 @@ class Outcome:
 
     @property
     def right(self) -> bool:
-        """Whether it has ended, and no finished step was paid for twice."""
+        """Whether the turn completed and no finished step was paid for twice."""
         return self.whole and self.asked == len(TOOLS) + 1 and not self.repeated
 
 
 class Ground:
-    """A broker, the model's server, a process that hosts the model, and one that continues turns. Made by `ground`.
+    """A broker, a model server, a process that hosts the model, and a process that resumes turns. See `ground`.
 
     Args:
-        url: of the broker.
-        log: the file in which the tools write.
-        client: asks.
+        url: The broker's address.
+        log: The file to which the tools write.
+        client: The node that sends the requests.
     """
 
     def __init__(self, url: str, log: Path, client: Node) -> None:
@@ -92,7 +94,7 @@ class Ground:
         self.heir: Child | None = None
 
     async def script(self, messages: list[dict[str, Any]], tools: object) -> AsyncIterator[object]:
-        """The model: has both tools called, one after the other, and then says what belongs to this question only."""
+        """Act as the model. Call both tools in order, and then return a text that is unique to this request."""
         turn = next(str(each["content"]) for each in messages if each["role"] == "user")
         results = sum(each["role"] == "tool" for each in messages)
         questions = self._questions[turn]
@@ -105,7 +107,7 @@ class Ground:
             yield _words(turn, len(questions.asked))
 
     async def undisturbed_s(self, turn: str) -> float:
-        """Seconds that a turn takes if nobody is killed."""
+        """Return the seconds that a turn takes if no process is killed."""
         await self._inherit(turn)
         begun = time.monotonic()
         async with self._client.stream(Ask(text=turn, session=turn), Part, to=turn) as answer:
@@ -113,7 +115,7 @@ class Ground:
         return time.monotonic() - begun
 
     async def killed(self, turn: str, *, after_s: float = 0.0, question: int = 0) -> Outcome:
-        """Kills the process of a turn so many seconds after its begin, or when the model gets that question."""
+        """Kill a turn's process `after_s` seconds into the turn, or when the model gets request number `question`."""
         options = {"url": self.url, "log": str(self.log), "names": [turn]}
         async with child("bench.sides.conversing:clerks", options, deadline_s=DEADLINE_S) as process:
             await process.expect("ready")
@@ -166,8 +168,11 @@ async def _text(parts: AsyncIterator[Part]) -> str:
 
 
 def _again(lines: Sequence[str], turn: str, seen_s: dict[int, float]) -> tuple[int, int, int]:
-    """The calls of a turn's tools that were not the first: after the model had got the result, and before; and how many
-    of the latter followed one that had done its work."""
+    """Count the repeated calls of a turn's tools.
+
+    Returns the repeats after the model had received the result, the repeats before that, and how many of the latter
+    followed a call that had finished its work.
+    """
     repeated = cut_off = unstored = 0
     for number, name in enumerate(TOOLS, 1):
         begun, done = (
@@ -183,7 +188,7 @@ def _again(lines: Sequence[str], turn: str, seen_s: dict[int, float]) -> tuple[i
 
 @asynccontextmanager
 async def ground() -> AsyncGenerator[Ground]:
-    """All that a killed turn needs."""
+    """Start the servers and processes that are needed to kill and resume turns."""
     async with nats_server() as url, Node(url, name="client") as client:
         with TemporaryDirectory(prefix="bench-tools-") as folder:
             made = Ground(url, Path(folder, "tools"), client)

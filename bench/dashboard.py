@@ -86,13 +86,13 @@ async def main() -> None:
         print(
             f"CPU time of open dashboard and nodes, {NODES * AGENTS:,} agents: {(own_s + nodes_s) / elapsed_s:.1%}"
             f" of a core (dashboard {own_s / elapsed_s:.1%}, nodes {nodes_s / elapsed_s:.1%}),"
-            f" {(own_s + nodes_s) / (len(polls) - rounds) * 1000:.0f} ms a round; reference 105 ms a round; bar <= 15%"
+            f" {(own_s + nodes_s) / (len(polls) - rounds) * 1000:.0f} ms/round; reference 105 ms/round; bar <= 15%"
         )
 
         await asyncio.sleep(7)
         polls.clear()
         await asyncio.sleep(8)
-        print(f"rounds in 8 s while nothing watches: {len(polls)}; bar 0")
+        print(f"rounds in 8 s while no page is open: {len(polls)}; bar 0")
 
         took: list[float] = []
         await page.get("/api/problems")

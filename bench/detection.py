@@ -1,12 +1,12 @@
-"""``python -m bench.detection``: how well and how fast the detectors find anomalies, each beside its baselines.
+"""``python -m bench.detection``: the accuracy and speed of the anomaly detectors, compared with baselines.
 
-* ``nab``: the Numenta Anomaly Benchmark's scoring (`bench.nab`) of the files in ``--nab DIR`` (or ``AGENTBUS_NAB``),
-  which has NAB's layout: ``data/``, ``labels/combined_windows.json``, ``config/profiles.json``, and published scores
-  below ``results/DETECTOR/``. These are scored first: whoever knows what they come to sees that the scorer is right.
-* ``shuttle``: NASA's Shuttle telemetry (`bench.shuttle`), central and gossiped.
+* ``nab``: the score (`bench.nab`) on the Numenta Anomaly Benchmark's files in ``--nab DIR`` or ``AGENTBUS_NAB``. The
+  folder has NAB's layout: ``data/``, ``labels/combined_windows.json``, ``config/profiles.json``, and published scores
+  in ``results/DETECTOR/``. The published scores are evaluated first, because their known results verify the scorer.
+* ``shuttle``: NASA's Shuttle telemetry (`bench.shuttle`), with central and with gossiped thresholds.
 
-Speeds are of the calls of ``score`` in a plain loop, by the time that the processor gave to it. Exit status with
-``--check``: 1 when a bar is missed.
+Speeds are based on the CPU time of calling ``score`` in a plain loop. With ``--check``, the exit status is 1 if a bar
+is missed.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from agentbus.detection.detectors import make
 from . import machine, nab, shuttle
 
 PUBLISHED = {"windowedGaussian": 22.0, "relativeEntropy": 50.0}
-"""What a right scorer gives for the part of the corpus that the bars were set on: published detectors ..."""
+"""The correct scores of published detectors on the subset of the corpus for which the bars were set."""
 PART = 35
-"""... and how many files that part has."""
+"""The number of files in that subset."""
 BARS = {"default": (42.0, 200_000.0), "best": (58.0, 5_000.0)}
-"""Detector, least score, least points a second."""
+"""For each detector, the minimum score and the minimum points per second."""
 OTHERS = ("range", "mean-range", "day-range", "ewma", "entropy")
-REFERENCES = "on the part of 35 files: out of range by 5% 41.5, KNN-CAD 53.0, Numenta HTM 66.6"
+REFERENCES = "Reference scores on the subset of 35 files: out of range by 5% 41.5, KNN-CAD 53.0, Numenta HTM 66.6"
 HALVINGS = 20
 TREES = 50
 QUICK_RECORDS = 5_000
@@ -44,7 +44,7 @@ QUICK_RECORDS = 5_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One figure. `bar`: the least that is asked; None: told only."""
+    """One figure. `bar` is the required minimum, or None if the figure is only reported."""
 
     group: str
     what: str
@@ -60,13 +60,12 @@ class Row:
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m bench.detection", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=["nab", "shuttle"], help="some of the figures")
-    parser.add_argument("--nab", type=Path, metavar="DIR", help="by default what AGENTBUS_NAB says")
-    parser.add_argument("--quick", action="store_true", help="few records: whether it works, no numbers")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures there too")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument("--only", nargs="+", choices=["nab", "shuttle"], help="run only these figures")
+    parser.add_argument("--nab", type=Path, metavar="DIR", help="folder of the NAB corpus (default: $AGENTBUS_NAB)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with few records")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this file")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
@@ -77,10 +76,10 @@ def nab_rows(folder: Path) -> Iterator[Row]:
     for detector, expected in PUBLISHED.items():
         if (folder / "results" / detector).is_dir():
             result = nab.score(corpus, [nab.published(folder, detector, series) for series in corpus], costs)
-            note = f"published scores; {expected} is right" if known else "published scores"
+            note = f"published scores; expected {expected}" if known else "published scores"
             yield _row(f"{detector} (baseline)", result, note)
             if known and abs(result.score - expected) > 0.05:
-                yield Row(group="nab", what=f"the scorer is right for {detector}", value=0.0, unit="", bar=1.0)
+                yield Row(group="nab", what=f"the scorer is correct for {detector}", value=0.0, unit="", bar=1.0)
     for name in (*BARS, *OTHERS):
         least, fastest = BARS.get(name, (None, None))
         scores, points_per_s = run(name, corpus)
@@ -92,7 +91,7 @@ def nab_rows(folder: Path) -> Iterator[Row]:
 
 
 def run(name: str, corpus: Sequence[nab.Series]) -> tuple[list[list[float]], float]:
-    """The scores of a detector for each file, each begun anew, and its points a second."""
+    """Score each file with a new detector. Return the scores and the points per second."""
     scores: list[list[float]] = []
     elapsed_s = 0.0
     for series in corpus:
@@ -111,7 +110,7 @@ def _row(what: str, result: nab.Result, note: str, bar: float | None = None) -> 
 def _halves(
     name: str, corpus: Sequence[nab.Series], scores: Sequence[Sequence[float]], costs: nab.Profile
 ) -> Iterator[Row]:
-    """The threshold chosen on a random half of the files, the score on the other half."""
+    """Choose the threshold on a random half of the files, and compute the score on the other half."""
     rng = Random(0)
     places = list(range(len(corpus)))
     seen: list[float] = []
@@ -133,8 +132,8 @@ def shuttle_rows(quick: bool) -> Iterator[Row]:
     arms: list[tuple[str, Callable[[int], shuttle.Scored], float | None, int]] = [
         (f"half-space trees, {TREES} trees, central", lambda seed: shuttle.ours(stream, TREES, seed), 0.97, seeds),
         ("half-space trees, 25 trees, central", lambda seed: shuttle.ours(stream, 25, seed), None, seeds),
-        ("river's own, 25 trees (baseline)", lambda seed: shuttle.rivers(stream, 25, seed), None, 1),
-        ("greatest z-score of the channels (baseline)", lambda _: shuttle.z_score(stream), None, 1),
+        ("river's half-space trees, 25 trees (baseline)", lambda seed: shuttle.rivers(stream, 25, seed), None, 1),
+        ("highest z-score of the channels (baseline)", lambda _: shuttle.z_score(stream), None, 1),
     ]
     central: Sequence[float] = ()
     for what, arm, bar, rounds in arms:
@@ -153,11 +152,11 @@ def _alarm_rows(scores: Sequence[float], quick: bool) -> Iterator[Row]:
     exact = shuttle.central_alarms(scores)
     owners = [place * shuttle.AGENTS // len(scores) for place in range(len(scores))]
     alike = [shuttle.jaccard(exact, shuttle.gossiped_alarms(scores, owners, seed)) for seed in range(1 if quick else 3)]
-    note = f"{shuttle.AGENTS} agents, {shuttle.LOSS:.0%} of the packets lost, {len(exact)} alarms; the least of seeds"
-    what = "alarms by gossiped thresholds against central ones"
+    note = f"{shuttle.AGENTS} agents, {shuttle.LOSS:.0%} of the packets lost, {len(exact)} alarms; worst seed"
+    what = "alarms with gossiped thresholds, compared with a central threshold"
     yield Row(group="shuttle", what=what, value=min(alike), unit="Jaccard", bar=0.98, note=note)
     local = shuttle.jaccard(exact, shuttle.local_alarms(scores, owners))
-    yield Row(group="shuttle", what="each by its own quantile (baseline)", value=local, unit="Jaccard")
+    yield Row(group="shuttle", what="each agent uses its own quantile (baseline)", value=local, unit="Jaccard")
 
 
 def show(console: Console, rows: Sequence[Row]) -> None:
@@ -178,7 +177,7 @@ def _number(value: float) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Measures, prints, writes. Returns 1 when a bar is missed and ``--check`` was given; 2 for a wrong folder."""
+    """Run the benchmark. Return 1 if ``--check`` was given and a bar is missed, or 2 if the folder has no corpus."""
     asked = arguments(argv)
     wanted = asked.only or ["nab", "shuttle"]
     console = Console(width=None if sys.stdout.isatty() else 200)
@@ -189,15 +188,17 @@ def main(argv: Sequence[str] | None = None) -> int:
         if (folder / "labels").is_dir():
             rows.extend(nab_rows(folder))
         elif asked.nab or asked.only or "AGENTBUS_NAB" in os.environ:
-            console.print(f"no NAB corpus in {str(folder)!r}: --nab DIR, with data/, labels/ and config/", markup=False)
+            console.print(
+                f"No NAB corpus in {str(folder)!r}. Pass --nab DIR with data/, labels/ and config/ in it.", markup=False
+            )
             return 2
         else:
-            console.print("nab: not run; --nab DIR says where the corpus is")
+            console.print("Skipped nab. To run it, pass the folder of the corpus with --nab DIR.")
     if "shuttle" in wanted:
         rows.extend(shuttle_rows(asked.quick))
     show(console, rows)
     if machine.busy(about):
-        console.print(f"Others used the machine (load {about['load average before']}): speeds are preliminary.")
+        console.print(f"The machine was busy (load {about['load average before']}), so the speeds are preliminary.")
     if asked.json:
         figures = [{**asdict(row), "missed": row.missed} for row in rows]
         asked.json.write_text(json.dumps({"about": about, "figures": figures}, indent=1) + "\n")

@@ -1,17 +1,20 @@
-"""``python -m bench.flood``: what one flooding node does to the others' requests.
+"""``python -m bench.flood``: how one flooding node affects the requests of other nodes.
 
-On a real nats-server, four processes: an agent that answers in a millisecond, four at once; honest nodes that ask it
-at an even pace; a node that floods it with requests, one a frame. Each round measures the honest ones with and without
-the flood, the order changing from round to round, counted from when a request was due; what is told are medians over
-the rounds, so that what else the machine does now and then does not decide: of both 99th percentiles, of both medians,
-and of the rounds' ratios. The flooder runs at the lowest priority, since in the field it
-has a processor of its own; it shares the server's and the agent's time as it would there.
+The benchmark runs four processes: a real nats-server, an agent, the honest nodes and the flooder. The agent answers in
+a millisecond and handles four requests at a time. The honest nodes send requests at a steady rate. The flooder sends
+one request per frame.
 
-Told besides is what share of one processor the agent's node took: on a machine whose others leave it less than that, it
-falls behind, and what is measured then is the machine.
+Each round measures the latency of the honest requests with and without the flood, in alternating order. Latency is
+counted from the time at which a request was due. The table shows medians over the rounds, so that occasional load on
+the machine does not decide the result. It has both 99th percentiles, both medians, and the rounds' ratios. The flooder
+runs at the lowest priority, because in production it would have its own CPU. It still competes for the time of the
+server and the agent.
 
-With ``--signed`` all nodes are enrolled and sign; the agent that has limits keeps scores, too, so that the flooder is
-graylisted after a while, and its frames are dropped before their signatures are verified.
+The table also shows the share of a CPU core that the agent's node used. If other programs leave the node less than
+that, the node falls behind, and the result only reflects the load of the machine.
+
+With ``--signed``, all nodes are enrolled and sign their frames. The agent with limits then also scores its senders, so
+the flooder is graylisted after a while, and its frames are dropped before their signatures are verified.
 """
 
 from __future__ import annotations
@@ -43,13 +46,16 @@ RATES = (2_000.0, 5_000.0)
 DEADLINE_S = 600.0
 BAR = 2.0
 UNSEEN_WIDTH = 160
-"""Columns of the table where there is no terminal to ask."""
+"""The width of the table when the output is not a terminal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One pair: the 99th percentiles, quiet and flooded, seconds, the same of the medians and of what the agent's node
-    took of one processor, and how many honest requests were not answered in the flood."""
+    """One pair of measurements, without the flood (quiet) and with it (flooded).
+
+    The fields hold the 99th percentiles and the medians in seconds, the share of a CPU core that the agent's node used,
+    and the number of honest requests that got no reply during the flood.
+    """
 
     quiet_s: float
     flooded_s: float
@@ -77,7 +83,7 @@ class Cell:
 
 
 def percentile(values: Sequence[float], share: float = 0.99) -> float:
-    """The least of the values that at least that share of them does not exceed."""
+    """Return the smallest value that is greater than or equal to at least `share` of the values."""
     ordered = sorted(values)
     return ordered[ceil(len(ordered) * share - 1e-9) - 1]
 
@@ -112,7 +118,7 @@ async def cell(url: str, per_s: float, limited: bool, rounds: int, seconds: floa
             await asyncio.sleep(0.5)
             took, cpu = await ask(seconds)
             told = await flooder.expect("flooded")
-            await ask(min(1.0, seconds))  # until what is left of it has been dealt with
+            await ask(min(1.0, seconds))  # until the backlog of the flood has been handled
             return took, cpu, told["count"] / told["took_s"]
 
         await ask(1.0)
@@ -143,9 +149,9 @@ async def run(rates: Sequence[float], rounds: int, seconds: float, only_limited:
 
 def show(console: Console, cells: Sequence[Cell]) -> None:
     """Prints the table."""
-    table = Table(title="one flooding node, and the others' p99", box=None)
+    table = Table(title="Latency of honest requests while one node floods", box=None)
     columns = ("flood, requests/s", "limits", "p99 quiet, ms", "flooded", "p50 quiet, ms", "flooded", "ratio of p99")
-    for column in (*columns, "quartiles", "unanswered", "node's cpu quiet", "flooded"):
+    for column in (*columns, "quartiles", "unanswered", "node CPU quiet", "flooded"):
         table.add_column(column, justify="right")
     for each in cells:
         ratios = sorted(pair.flooded_s / pair.quiet_s for pair in each.rounds)
@@ -172,15 +178,17 @@ def show(console: Console, cells: Sequence[Cell]) -> None:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs, prints and writes; 1 when honest p99 is more than doubled where limits are on, with ``--check``."""
+    """Run the benchmark. With ``--check``, return 1 if the flood more than doubles the honest p99 despite limits."""
     parser = argparse.ArgumentParser(prog="python -m bench.flood", description=__doc__)
-    parser.add_argument("--rates", nargs="+", type=float, default=list(RATES), help="requests a second of the flood")
+    parser.add_argument(
+        "--rates", nargs="+", type=float, default=list(RATES), help="flood rates in requests per second"
+    )
     parser.add_argument("--rounds", type=int, default=20)
-    parser.add_argument("--seconds", type=float, default=2.0, help="of each measurement")
-    parser.add_argument("--only-limited", action="store_true", help="leave out the agent without limits")
-    parser.add_argument("--signed", action="store_true", help="all frames are signed, and the agent keeps scores")
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
+    parser.add_argument("--only-limited", action="store_true", help="skip the agent without limits")
+    parser.add_argument("--signed", action="store_true", help="sign all frames, and let the agent score its senders")
     parser.add_argument("--json", type=Path, default=RESULTS)
-    parser.add_argument("--check", action="store_true", help="exit with 1 when the bar is missed")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if the bar is missed")
     asked = parser.parse_args(argv)
     cells = asyncio.run(run(asked.rates, asked.rounds, asked.seconds, asked.only_limited, asked.signed))
     show(Console(width=None if sys.stdout.isatty() else UNSEEN_WIDTH), cells)

@@ -1,10 +1,10 @@
-"""The frame of a comparison: sides measured in turn, round after round, and what that says.
+"""The framework for comparisons, which measures the sides in alternating rounds and judges the results.
 
-A `Figure` has sides and comparisons of them. In each round every side runs once, one right after the other, and each
-round begins with the side after the one that began the last, so that a drift of the machine falls on all. A
-comparison's ratio is taken within a round; told are the median, the least and the greatest of the rounds.
+A `Figure` has sides, and comparisons between them. In each round, every side runs once, directly after the previous
+side. The side that goes first rotates, so that drift in the machine's speed affects all sides. Ratios are computed
+within a round, and the median, minimum and maximum over the rounds are reported.
 
-Invariant: a side that fails ends its figure with the reason; other figures go on.
+If a side fails, its figure reports the reason, and the other figures still run.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .processes import ChildFailed
 
 Better = Literal["more", "less"]
 Measures = Mapping[str, float]
-"""What one run of one side measured, by name. ``lost`` counts messages that never arrived."""
+"""The measurements of one run of one side, by name. ``lost`` counts messages that never arrived."""
 
 
 class NotInstalled(Exception):
@@ -27,12 +27,12 @@ class NotInstalled(Exception):
 
 @dataclass(slots=True)
 class Ground:
-    """Where figures are measured.
+    """The environment in which figures are measured.
 
     Attributes:
-        url: of the nats-server that all share.
-        quick: a smoke test: few messages.
-        peers: the interpreter that has a distribution; raises `NotInstalled`.
+        url: The address of the nats-server that all sides share.
+        quick: Whether this is a smoke test with few messages.
+        peers: Returns the interpreter in which a distribution is installed. Raises `NotInstalled`.
     """
 
     url: str
@@ -41,18 +41,18 @@ class Ground:
     _made: int = 0
 
     def fresh(self, kind: str) -> str:
-        """A name that nobody has used on this server."""
+        """Return a name that has not been used on this server."""
         self._made += 1
         return f"{kind}-{self._made}"
 
     def count(self, full: int, quick: int) -> int:
-        """How many messages: `quick` of them in a smoke test."""
+        """Return the number of messages to use, which is `quick` in a smoke test and otherwise `full`."""
         return quick if self.quick else full
 
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """One of the things compared: measured by `run`, once a round."""
+    """One of the things that are compared. `run` measures it once per round."""
 
     name: str
     run: Callable[[Ground], Awaitable[Measures]]
@@ -63,16 +63,16 @@ class Comparison:
     """One line of the result.
 
     Attributes:
-        title: what is compared.
-        measure: its name among what the sides measure.
-        unit: of the measure.
-        ours: the side that is ours.
-        theirs: the other side; empty to hold our measure itself against the bar.
-        best_of: sides of which the one with the best median becomes `theirs`. Missing peers are left out.
-        difference: whether to subtract the other side's measure, instead of dividing by it.
-        better: whether more is better, or less.
-        bar: what the ratio, or the measure, must reach; None to tell only.
-        hoped: what it would be good to reach.
+        title: What is compared.
+        measure: The name of the measurement in the sides' results.
+        unit: The unit of the measurement.
+        ours: The name of our side.
+        theirs: The name of the other side. If it is empty, our measurement itself is compared with the bar.
+        best_of: Candidates for `theirs`. The side with the best median is used, and missing peers are skipped.
+        difference: Whether to subtract the other side's measurement instead of dividing by it.
+        better: Whether more or less is better.
+        bar: The value that the ratio or the measurement must reach, or None if it is only reported.
+        hoped: A stretch goal beyond the bar.
     """
 
     title: str
@@ -89,7 +89,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figure:
-    """What is measured together. `method` says how, for whoever doubts it."""
+    """Sides that are measured together. `method` describes how they are measured."""
 
     name: str
     title: str
@@ -101,7 +101,7 @@ class Figure:
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """Median, least and greatest of the rounds."""
+    """The median, minimum and maximum over the rounds."""
 
     median: float
     least: float
@@ -119,13 +119,13 @@ Verdict = Literal["hoped", "met", "missed", "told", "lost", "not installed", "fa
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """A comparison and how it came out.
+    """A comparison and its result.
 
     Attributes:
-        ratio: ours to theirs, or their difference; None without another side, or without a result.
-        ours, theirs: the measures.
-        verdict: ``told`` for a comparison without a bar, ``lost`` when messages of ours did not arrive.
-        why: what is to be known of it; empty when nothing is.
+        ratio: Our measurement divided by theirs, or the difference. None if there is no other side or no result.
+        ours, theirs: The measurements.
+        verdict: ``told`` means that the comparison has no bar. ``lost`` means that some of our messages did not arrive.
+        why: An explanation of the verdict, which may be empty.
     """
 
     comparison: Comparison
@@ -137,13 +137,13 @@ class Row:
 
     @property
     def judged(self) -> Spread | None:
-        """What is held against the bar."""
+        """The value that is compared with the bar."""
         return self.ratio if self.comparison.theirs else self.ours
 
 
 @dataclass(slots=True)
 class Outcome:
-    """A figure and how it came out."""
+    """A figure and its results."""
 
     figure: Figure
     rows: list[Row] = field(default_factory=list[Row])
@@ -154,10 +154,10 @@ class Outcome:
 async def measure(
     figure: Figure, ground: Ground, rounds: int, told: Callable[[str], None] = lambda text: None
 ) -> Outcome:
-    """Runs a figure's rounds. A side that fails is not run again.
+    """Run a figure's rounds. A side that fails is not run again.
 
     Args:
-        told: called with what is about to happen.
+        told: Called with a progress message before each run.
     """
     outcome = Outcome(figure, runs={side.name: [] for side in figure.sides})
     for number in range(rounds):
@@ -177,7 +177,7 @@ async def measure(
 
 
 def judge(comparison: Comparison, outcome: Outcome) -> Row:
-    """What the rounds say of a comparison. Pure."""
+    """Compute the result of a comparison from the rounds. This function has no side effects."""
     if comparison.best_of:
         best = _best(comparison, outcome)
         comparison = replace(comparison, title=f"{comparison.title} ({best})", theirs=best, best_of=())
@@ -216,7 +216,7 @@ def _best(comparison: Comparison, outcome: Outcome) -> str:
 
 
 def verdict_of(value: float, comparison: Comparison) -> Verdict:
-    """Whether a value reaches the bar, and what is hoped."""
+    """Return whether a value reaches the bar and the stretch goal."""
 
     def reaches(mark: float) -> bool:
         return value >= mark if comparison.better == "more" else value <= mark

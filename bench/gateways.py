@@ -1,4 +1,4 @@
-"""The gateway beside MCP's SDK alone, and with 500 streaming clients. Run it on Linux: python -m bench.gateways
+"""The gateway compared with the MCP SDK, and with 500 streaming clients. Run it on Linux: python -m bench.gateways
 
 The CPU time covers the servers: the two processes of the gateway and the agent, or the SDK's own server.
 """
@@ -189,13 +189,13 @@ async def main() -> None:
         async with Client(f"http://127.0.0.1:{other}/mcp") as theirs, Client(f"http://127.0.0.1:{port}/mcp") as ours:
             sides = [(theirs, [alone]), (ours, [gateway, agent])]
             for what, name, arguments, calls, count, bar in (
-                (f"each of {PARTS} parts", "ask_stall", {"text": str(PARTS)}, 1, PARTS, 2.0),
+                (f"each of {PARTS} chunks", "ask_stall", {"text": str(PARTS)}, 1, PARTS, 2.0),
                 ("one tool call", "price", {"item": "boat"}, 40, 1, 2.5),
             ):
                 sdk, bus = (each / count * 1e6 for each in await compare(sides, name, arguments, calls))
                 print(f"MCP, {what}: {bus:.0f} us, the SDK alone {sdk:.0f} us: {bus / sdk:.2f}x (bar: {bar:g}x)")
         before = megabytes(gateway)
-        print(f"{CLIENTS} streams, beside {before:.0f} MB before the first (bars: 80 MB more, no growth, 2 s)")
+        print(f"{CLIENTS} streams, starting from {before:.0f} MB (bars: 80 MB more, no growth, 2 s)")
         for protocol in requests():
             rounds = [await crowd(node, port, gateway, protocol) for _ in range(ROUNDS)]
             more = ", ".join(f"{size - before:.0f}" for size, _ in rounds)

@@ -1,4 +1,4 @@
-"""The servers' CPU time for each part of an A2A answer, beside the A2A SDK alone: ``python -m bench.gateways_a2a``.
+"""``python -m bench.gateways_a2a``: the servers' CPU time per chunk of an A2A reply, compared with the A2A SDK.
 
 The gateway and the agent are two processes, and the agent runs a durable turn with a session and a scripted model.
 The reference is one process with the SDK's `DefaultRequestHandler`. The times are read from /proc, so it needs Linux.
@@ -134,7 +134,7 @@ async def main() -> int:
         rounds = [[await cpu_for_a_part_us(*side) for side in sides] for _ in range(1 + ROUNDS)][1:]
     measured, reference = (median(side) for side in zip(*rounds, strict=True))
     print(
-        f"A2A, durable, CPU time for each of {PARTS} parts: {measured:.0f} us; the SDK alone: {reference:.0f} us; "
+        f"A2A, durable, CPU time for each of {PARTS} chunks: {measured:.0f} us; the SDK alone: {reference:.0f} us; "
         f"ratio {measured / reference:.2f}x (bar: <= {BAR:g}x)"
     )
     return int(measured / reference > BAR)

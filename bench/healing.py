@@ -1,10 +1,14 @@
-"""``python -m bench.healing``: how fast a fleet heals, over many faults of each kind.
+"""``python -m bench.healing``: how fast a fleet recovers, over many faults of each kind.
 
-The harness is that of `agentbus.demos.selfhealing`: twelve processes, three brokers, real signals, a real partition.
-Each arm is one run with many faults of one kind; every run ends with the comparison to a plain loop, record for record.
-Told are the median, the 95th percentile and the greatest of: detect (fault to the first verdict), recover (fault to the
-first result of a successor, for the last of the shards), convict (a liar's first wrong published score to the first
-verdict); and what must be 0: records lost, counted twice, differing; nodes blamed for nothing; leases lost by live
+The benchmark uses the harness of `agentbus.demos.selfhealing`, with twelve processes, three brokers, real signals and a
+real partition. Each arm is one run with many faults of one kind. At the end of a run, every record is compared with the
+result of a plain loop. The table shows the median, the 95th percentile and the maximum of three times:
+
+* detect: from the fault to the first verdict.
+* recover: from the fault until every affected shard has a first result from its successor.
+* convict: from a liar's first wrong published score to the first verdict.
+
+These counts must be 0: records that are lost, counted twice or different, wrongly blamed nodes, and leases lost by live
 holders.
 """
 
@@ -38,27 +42,27 @@ from agentbus.observability._log_setup import configure
 from . import machine
 
 RECORDS = 12_000
-"""Of the Shuttle's telemetry; they come again as long as there are faults to come."""
+"""The number of Shuttle telemetry records. They are repeated until all faults have been injected."""
 FEWEST = 20
-"""Faults of a kind for a figure; fewer are a smoke test."""
+"""The number of faults of one kind that a figure needs. A run with fewer faults is a smoke test."""
 REFERENCES = (
-    ("Kubernetes, a node that is lost (node-monitor-grace-period 40 s + tolerationSeconds 300 s)", "340 s"),
-    ("Dask distributed, a worker that is lost (scheduler worker-ttl)", "300 s"),
+    ("Kubernetes, a lost node (node-monitor-grace-period 40 s + tolerationSeconds 300 s)", "340 s"),
+    ("Dask distributed, a lost worker (scheduler worker-ttl)", "300 s"),
     ("a published MAPE-K framework for self-healing services, with 93.2% of the faults recovered", "3.9 s"),
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Arm:
-    """One kind of fault, many times.
+    """A run with many faults of one kind.
 
     Attributes:
-        name: on the command line.
-        kind: the demo's name for it.
-        recover_s, convict_s: the bars, p95 in seconds; None: told only.
-        lie: how liars lie.
-        liars: f, how many the agents withstand.
-        keeps_leases: no live holder may lose a lease.
+        name: The name on the command line.
+        kind: The demo's name for the fault.
+        recover_s, convict_s: The bars for the p95, in seconds. None means that the time is only reported.
+        lie: How the liars behave.
+        liars: The number of liars that the agents tolerate (f).
+        keeps_leases: Whether it is a miss if a live holder loses a lease.
     """
 
     name: str
@@ -89,7 +93,7 @@ ARMS = (
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """Of some seconds: median, 95th percentile, greatest, and how many."""
+    """The median, 95th percentile, maximum and count of some durations in seconds."""
 
     p50: float
     p95: float
@@ -98,7 +102,7 @@ class Spread:
 
     @classmethod
     def of(cls, values: Sequence[float]) -> Spread | None:
-        """None of none. The percentile is the nearest rank: a value that was seen."""
+        """Return None if there are no values. Percentiles use the nearest rank, so they are observed values."""
         if not values:
             return None
         ordered = sorted(values)
@@ -110,17 +114,17 @@ class Spread:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """What an arm has shown.
+    """The result of an arm.
 
     Attributes:
-        arm: which.
-        faults: how many.
-        recovered: those of which every shard had a successor's result.
-        healed: those that were wholly over.
-        wrong: of `faults`, those that published something wrong; only liars do.
-        convicted: liars that were convicted, of those that published something wrong.
-        detect, recover, convict: seconds.
-        verdict: of the run.
+        arm: The arm that was run.
+        faults: The number of faults.
+        recovered: The number of faults after which every shard had a result from a successor.
+        healed: The number of faults that ended completely.
+        wrong: The number of liars that published a wrong result.
+        convicted: How many of those liars were convicted.
+        detect, recover, convict: The times in seconds.
+        verdict: The result of the demo's run.
     """
 
     arm: Arm
@@ -136,7 +140,7 @@ class Result:
 
     @classmethod
     def of(cls, arm: Arm, verdict: HealingResult) -> Result:
-        """Of a run."""
+        """Summarize a run."""
         outcomes = verdict.outcomes
         lies = arm.kind == "lie"
         return cls(
@@ -154,16 +158,16 @@ class Result:
 
     @property
     def false_alarms(self) -> int:
-        """Nodes blamed for nothing."""
+        """The number of nodes that were wrongly blamed."""
         return sum(outcome.false_alarms for outcome in self.verdict.outcomes) + self.verdict.calm_alarms
 
     @property
     def leases_lost(self) -> int:
-        """Shards that live and well holders lost."""
+        """The number of shards that healthy holders lost."""
         return sum(outcome.leases_lost for outcome in self.verdict.outcomes)
 
     def misses(self) -> list[str]:
-        """What is not as the bar says."""
+        """Describe each bar that was missed."""
         arm, answer = self.arm, self.verdict.answer
         found: list[str] = []
         for name, spread, bar_s in (("recover", self.recover, arm.recover_s), ("convict", self.convict, arm.convict_s)):
@@ -178,7 +182,7 @@ class Result:
             (answer.twice, "records counted twice"),
             (answer.differing, "records differ"),
             (self.verdict.unverified, "batches never verified"),
-            (self.false_alarms, "nodes blamed for nothing"),
+            (self.false_alarms, "nodes wrongly blamed"),
             (self.leases_lost if arm.keeps_leases else 0, "leases lost by live holders"),
         ):
             if count:
@@ -186,7 +190,6 @@ class Result:
         return [*found, *self.verdict.problems]
 
     def as_json(self) -> dict[str, Any]:
-        """For programs."""
         spreads = {name: _seconds(getattr(self, name)) for name in ("detect", "recover", "convict")}
         return {
             "arm": self.arm.name,
@@ -205,7 +208,7 @@ class Result:
 
 
 def measure(arm: Arm, plan: HealingPlan, faults: int) -> Result:
-    """Runs an arm. Raises what `perform` does."""
+    """Run an arm. Errors of `perform` propagate."""
     folder = Path(tempfile.mkdtemp(prefix="agentbus-healing-")).resolve()
     wanted = replace(plan, faults=(arm.kind,) * faults, lie=arm.lie, liars=arm.liars)
     try:
@@ -216,7 +219,7 @@ def measure(arm: Arm, plan: HealingPlan, faults: int) -> Result:
 
 def show(console: Console, results: Sequence[Result]) -> None:
     """Prints the table."""
-    table = Table(title="healing: seconds, p50 / p95 / greatest", title_justify="left")
+    table = Table(title="Healing times in seconds (p50 / p95 / max)", title_justify="left")
     for column in (
         "arm",
         "faults",
@@ -261,23 +264,28 @@ def show(console: Console, results: Sequence[Result]) -> None:
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     names = [arm.name for arm in ARMS]
-    parser = argparse.ArgumentParser(prog="python -m bench.healing", description="How fast a fleet heals.")
-    parser.add_argument("--kind", default=",".join(names), metavar="NAME,...", help=f"some of {','.join(names)}")
-    parser.add_argument("--faults", type=int, default=FEWEST, metavar="N", help=f"of each kind (default {FEWEST})")
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.healing", description="Measure how fast a fleet recovers from faults."
+    )
+    parser.add_argument(
+        "--kind", default=",".join(names), metavar="NAME,...", help=f"kinds of fault to run: {', '.join(names)}"
+    )
+    parser.add_argument(
+        "--faults", type=int, default=FEWEST, metavar="N", help=f"number of faults of each kind (default: {FEWEST})"
+    )
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--secure", action="store_true", help="in a realm of identities")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all that was measured")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
-    parser.add_argument("--quick", action="store_true", help="two faults of each kind: whether it works, no figures")
+    parser.add_argument("--secure", action="store_true", help="run in a realm with identities")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write all measurements to this file")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
+    parser.add_argument("--quick", action="store_true", help="smoke test with two faults of each kind")
     asked = parser.parse_args(argv)
     asked.arms = [arm for name in asked.kind.split(",") for arm in ARMS if arm.name == name]
     unknown = [name for name in asked.kind.split(",") if name not in names]
     if unknown:
-        parser.error(f"--kind {','.join(unknown)}: use some of {', '.join(names)}")
+        parser.error(f"--kind {','.join(unknown)} is unknown. Choose from {', '.join(names)}")
     if asked.faults < 1:
-        parser.error(f"--faults {asked.faults}: use 1 or more")
+        parser.error(f"--faults {asked.faults} is too small. Use 1 or more.")
     return asked
 
 
@@ -285,7 +293,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Measures, prints and writes; returns the exit status."""
     asked = arguments(argv)
     configure("error")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the run in order, and its processes with it
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stops the run and its processes cleanly
     console = Console(width=None if sys.stdout.isatty() else 220)
     telemetry = load(None, limit=RECORDS)
     plan = HealingPlan(
@@ -310,7 +318,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         _write(asked.json, about, results)
     show(console, results)
     if asked.quick or asked.faults < FEWEST:
-        console.print(f"fewer than {FEWEST} faults a kind: no figures", style="yellow")
+        console.print(f"With fewer than {FEWEST} faults of each kind, this is only a smoke test.", style="yellow")
     return int(failed or (asked.check and any(result.misses() for result in results)))
 
 

@@ -1,6 +1,6 @@
-"""``python -m bench.hire [PART...]``: the cost and the safety of paid services, each beside its reference.
+"""``python -m bench.hire [PART...]``: the cost and the safety of paid services, each compared with a reference.
 
-* ``overhead``: a call of ten parts on an open tab, against the same call without a price;
+* ``overhead``: a call of ten chunks on an open tab, against the same call without a price;
 * ``kills``: 2,000 calls while the seller and the ledger's writer are killed, against the buyer's own count;
 * ``debt``: what a killed buyer and a buyer that never pays receive for free, against the credit;
 * ``wasm``: protein alignment in the sandbox, against ``clang -O3`` (needs clang and wasi-libc);
@@ -150,7 +150,7 @@ async def overhead(node: Node) -> None:
             times[paid].append((time.perf_counter() - began) * 1e3 / 200)
     ratio = median(paid / free for free, paid in zip(times[False], times[True], strict=True))
     value = f"{median(times[True]):.3f} ms, {ratio:.2f}x"
-    show("a call of ten parts on a tab", value, f"{median(times[False]):.3f} ms free", "1.3x", ratio <= 1.3)
+    show("a call of ten chunks on a tab", value, f"{median(times[False]):.3f} ms free", "1.3x", ratio <= 1.3)
 
 
 async def kills(node: Node, children: Children) -> None:

@@ -1,4 +1,4 @@
-"""Honest traffic on a bad wire, for `bench.security`: late, overtaken, delivered again, and the receiver dies."""
+"""Honest traffic for `bench.security`, with delays, reordering, redelivery and crashes of the receiver."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from .sides.signed import guard_of
 
 
 def honest(attempts: int) -> tuple[int, int, str]:
-    """Live frames that overtake one another, and durable ones that are delivered again, in a simulation; returns how
-    many there were, how many were refused, and what is to be known of them."""
+    """Simulate live frames that are reordered and durable frames that are redelivered.
+
+    Returns the number of frames, the number of refused frames, and a note.
+    """
     simulation = Simulation(seed=11, limit_s=36_000.0)
     seen = [0]
     guards = {"hearing": guard_of(REALM, "hearing", "target", clock=lambda: 0.0)}
@@ -54,12 +56,12 @@ def honest(attempts: int) -> tuple[int, int, str]:
     frames = simulation.run(scenario)
     told = guards["hearing"].counters
     refused = sum(guard.counters.refused for guard in guards.values())
-    note = f"{told.late:,} live ones overtaken, {told.again:,} durable ones delivered again, 3 crashes of the receiver"
+    note = f"{told.late:,} live frames reordered, {told.again:,} durable frames redelivered, 3 crashes of the receiver"
     return frames, refused, note
 
 
 async def honest_on(url: str, attempts: int) -> tuple[int, int, str]:
-    """The same on a broker, without the reordering; the receiver is killed halfway."""
+    """Like `honest`, but on a real broker and without reordering. The receiver is killed halfway."""
     seen = [0]
     guards = [guard_of(REALM, "hearing", "target"), guard_of(REALM, "speaking")]
     half = attempts // 2
@@ -83,4 +85,4 @@ async def honest_on(url: str, attempts: int) -> tuple[int, int, str]:
             await node.stop()
     again = sum(guard.counters.again for guard in guards)
     refused = sum(guard.counters.refused for guard in guards)
-    return 2 * half, refused, f"{again:,} durable ones delivered again, 1 crash of the receiver"
+    return 2 * half, refused, f"{again:,} durable frames redelivered, 1 crash of the receiver"

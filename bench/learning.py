@@ -1,16 +1,16 @@
-"""``python -m bench.learning``: how agents learn together, beside a plain loop, Flower and raw nats-py.
+"""``python -m bench.learning``: federated learning, compared with a plain loop, Flower and raw nats-py.
 
-* ``same``: the weights after 20 rounds on handwritten digits with ten clients;
-* ``pace``: rounds a second;
-* ``large``: a round with ten clients and 100 MiB of weights, beside nats-py that moves the same bytes;
-* ``lora``: the bytes of a LoRA round, with ``PYTHONPATH=.venv-interop`` after ``make torch``;
-* ``accuracy``: after 100 rounds, with a coordinator and peer to peer;
-* ``poison``: two of ten clients flip the signs of their changes;
-* ``hidden``: a round whose coordinator sees the sum of the updates only;
-* ``epsilon``: that of differential privacy, beside ``dp-accounting``;
-* ``kills``: a learner, the coordinator or a neighbour is killed at some point.
+* ``same``: the weights after 20 rounds on handwritten digits with ten clients.
+* ``pace``: rounds per second.
+* ``large``: a round with ten clients and 100 MiB of weights, compared with nats-py moving the same bytes.
+* ``lora``: the bytes of a LoRA round. Run ``make torch`` first, and set ``PYTHONPATH=.venv-interop``.
+* ``accuracy``: the accuracy after 100 rounds, with a coordinator and peer to peer.
+* ``poison``: the accuracy when two of ten clients flip the signs of their updates.
+* ``hidden``: a round with secure aggregation, in which the coordinator sees only the sum of the updates.
+* ``epsilon``: the epsilon of differential privacy, compared with ``dp-accounting``.
+* ``kills``: a learner, the coordinator or a neighbour is killed at a random time.
 
-Flower needs an environment of its own::
+Flower needs its own environment::
 
     python -m venv .venv-flower
     .venv-flower/bin/pip install 'flwr[simulation]' numpy
@@ -38,7 +38,7 @@ from .learning_lora import lora
 
 
 async def epsilon(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """Beside the package of the authors of the method."""
+    """Compare epsilon with ``dp-accounting``, the package by the authors of the method."""
     from dp_accounting import GaussianDpEvent, PoissonSampledDpEvent, SelfComposedDpEvent
     from dp_accounting.rdp import RdpAccountant
 
@@ -70,8 +70,8 @@ def main() -> None:
         prog="python -m bench.learning", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--only", nargs="+", choices=list(PARTS), default=list(PARTS), metavar="PART")
-    parser.add_argument("--rounds", type=int, default=5, help="measurements of each time; by default 5")
-    parser.add_argument("--quick", action="store_true", help="little of everything: whether it works, no figures")
+    parser.add_argument("--rounds", type=int, default=5, help="number of measurements of each time (default: 5)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with few rounds and small models")
     parser.add_argument("--flower", metavar="PYTHON", help="the interpreter of an environment that has Flower")
     parser.add_argument("--json", type=Path, metavar="FILE")
     asked = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Ten learners of handwritten digits, beside a plain loop and beside Flower."""
+"""Ten learners of handwritten digits, compared with a plain loop and with Flower."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from .processes import ROOT, Child, child
 
 CLIENTS = 10
 PROCESSES = 2
-"""Flower, too, has one for each core."""
+"""One process per CPU core, as in Flower."""
 DEADLINE_S = 3000.0
 FLOWER = "from bench.sides.flower import main; main()"
 HOPS = (1, 2, 4, 6, 8, 9)
 """Distances to the six neighbours of each of ten learners in a circle."""
 
 Row = tuple[str, str, str]
-"""What, the figure, what is asked."""
+"""The description, the measured value and the required value."""
 Model = list[digits.Floats]
 
 
@@ -53,7 +53,7 @@ async def learners(side: str, url: str, **options: Any) -> AsyncGenerator[list[C
 async def federated(
     rounds: int, kind: str = "f4", rule: AggregationRule | None = None, **options: Any
 ) -> tuple[Model, list[float]]:
-    """The weights after some rounds, and when each round was over."""
+    """Return the weights after `rounds` rounds, and the time at which each round ended."""
     times: list[float] = []
     async with nats_server() as url, learners("learn", url, kind=kind, **options) as processes:
         for each in processes:
@@ -67,7 +67,7 @@ async def federated(
 
 
 def plain(rounds: int, kind: str = "f4", iid: bool = True) -> Model:
-    """The same in a loop."""
+    """Compute the same training as `federated` in a plain loop."""
     parts, weights = digits.parts(digits.load(kind)[0], CLIENTS, iid=iid), digits.start(kind)
     shares = [len(each.y) / sum(len(part.y) for part in parts) for each in parts]
     for number in range(1, rounds + 1):
@@ -82,7 +82,7 @@ def plain(rounds: int, kind: str = "f4", iid: bool = True) -> Model:
 
 
 def plain_gossip(rounds: int, iid: bool) -> list[Model]:
-    """Learners that take the mean of their neighbours' models and their own, in a loop."""
+    """Compute gossip learning in a plain loop. Each learner averages its model with its neighbours' models."""
     parts = digits.parts(digits.load()[0], CLIENTS, iid=iid)
     models = [digits.start() for _ in parts]
     for number in range(1, rounds + 1):
@@ -95,7 +95,7 @@ def plain_gossip(rounds: int, iid: bool) -> list[Model]:
 
 
 async def flower(python: str, rounds: int) -> tuple[Model, list[float]]:
-    """What Flower makes of the same, in an environment of its own."""
+    """Run the same training with Flower, in Flower's own environment."""
     with tempfile.TemporaryDirectory(prefix="bench-flower-") as folder:
         file = f"{folder}/weights.npz"
         process = await asyncio.create_subprocess_exec(
@@ -103,7 +103,7 @@ async def flower(python: str, rounds: int) -> tuple[Model, list[float]]:
         )
         try:
             async with asyncio.timeout(DEADLINE_S):
-                assert await process.wait() == 0, "Flower has failed: see above"
+                assert await process.wait() == 0, "Flower failed. See its output above."
         finally:
             if process.returncode is None:
                 process.terminate()
@@ -127,31 +127,31 @@ def alone(home: str) -> dict[str, str]:
 
 
 def apart(one: Model, other: Model) -> float:
-    """The greatest difference of two weights."""
+    """Return the largest difference between corresponding weights."""
     return max(float(np.abs(a - b).max()) for a, b in zip(one, other, strict=True))
 
 
 def pace_of(times: Sequence[float]) -> float:
-    """Rounds a second, from the end of the first to that of the last."""
+    """Return the rounds per second, from the end of the first round to the end of the last."""
     return (len(times) - 1) / (times[-1] - times[0])
 
 
 async def same(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """The weights after 20 rounds, and rounds a second."""
+    """Compare the weights after 20 rounds with the weights of a plain loop and of Flower."""
     count = 3 if quick else 20
     ours, _ = await federated(count, "f8")
     yield (
-        f"weights after {count} rounds, apart from a plain loop's",
+        f"weights after {count} rounds, difference from a plain loop",
         f"{apart(ours, plain(count, 'f8')):.1e}",
         "<= 1e-12",
     )
     if python:
         theirs, _ = await flower(python, count)
-        yield f"weights after {count} rounds, apart from Flower's", f"{apart(ours, theirs):.1e}", "<= 1e-12"
+        yield f"weights after {count} rounds, difference from Flower", f"{apart(ours, theirs):.1e}", "<= 1e-12"
 
 
 async def pace(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """Rounds a second, in turn with Flower."""
+    """Measure rounds per second, alternating with Flower."""
     ours: list[float] = []
     theirs: list[float] = []
     for _ in range(rounds):
@@ -161,9 +161,9 @@ async def pace(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Ro
     if theirs:
         ratio = median(a / b for a, b in zip(ours, theirs, strict=True))
         told = f"{ratio:.1f}x ({median(ours):.1f} and {median(theirs):.1f})"
-        yield "rounds a second, beside Flower", told, ">= 10x"
+        yield "rounds per second, compared with Flower", told, ">= 10x"
     else:
-        yield "rounds a second", f"{median(ours):.1f}", ""
+        yield "rounds per second", f"{median(ours):.1f}", ""
 
 
 async def accuracy(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:

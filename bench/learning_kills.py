@@ -1,4 +1,4 @@
-"""Somebody who learns is killed at some point: does the run end, and did each update count once?"""
+"""Kills a participant in federated learning, and checks that the run completes and that each update counts once."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ WHOM = ("a learner", "the coordinator", "a neighbour")
 
 
 async def kills(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """Each is killed at 20 random moments."""
+    """Kill each kind of participant at 20 random times."""
     points, count, random = (1 if quick else 20), 50, Random(1)
     for whom in WHOM:
         right = 0
         for _ in range(points):
             found = await killed(whom, count, random.uniform(0.0, 3.0))
             right += all(once(each, whom == "a neighbour") for each in found)
-        yield f"runs that ended with each update counted once, where {whom} was killed", f"{right} of {points}", "all"
+        yield f"runs that ended with each update counted once, after {whom} was killed", f"{right} of {points}", "all"
 
 
 async def killed(whom: str, rounds: int, after_s: float) -> list[NDArray[np.float64]]:
-    """One run with one fault: the final weights of those that live."""
+    """Run the training with one fault, and return the final weights of the survivors."""
     async with AsyncExitStack() as stack:
         url = await stack.enter_async_context(nats_server())
 
@@ -59,11 +59,11 @@ async def killed(whom: str, rounds: int, after_s: float) -> list[NDArray[np.floa
 
 
 def once(weights: NDArray[np.float64], graph: bool) -> bool:
-    """Whether no update counts twice. Each has a place of its own: a row for its learner, a column for its round.
+    """Return whether no update counts twice. `weights` has a row per learner and a column per round.
 
-    In a round of a federation those that count do so alike, and together as one. Among neighbours the part of a killed
-    one is lost, so that a round may come to less; and one that was overtaken adds what it has trained to a later round.
-    So the updates of the last k rounds come to k at most.
+    In a federation, the updates that count in a round have equal weights that sum to 1. In gossip learning, a killed
+    learner's share is lost, so a round may sum to less. A learner that has fallen behind adds its update to a later
+    round. The updates of the last k rounds therefore sum to at most k.
     """
     rounds = weights.sum(0)
     if graph:

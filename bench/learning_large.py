@@ -1,4 +1,4 @@
-"""Large models: a round beside raw nats-py that moves the same bytes, and a round whose updates are hidden."""
+"""Large models: a round compared with raw nats-py moving the same bytes, and a round with secure aggregation."""
 # nats-py leaves the types of its options open.
 # pyright: reportUnknownMemberType=false
 
@@ -28,7 +28,7 @@ CLIENTS = 10
 DEADLINE_S = 3000.0
 
 Row = tuple[str, str, str]
-"""What, the figure, what is asked."""
+"""The description, the measured value and the required value."""
 
 
 @asynccontextmanager
@@ -50,7 +50,7 @@ async def children(target: str, **options: object) -> AsyncGenerator[list[Child]
 
 
 async def learned(url: str, size: int, rounds: int, privacy: Scheme | None = None) -> list[float]:
-    """Seconds of each round but the first, in which all begin."""
+    """Return the seconds of each round except the first, which includes the start-up."""
     start = [np.zeros(size // 4, "f4")]
     times: list[float] = []
     async with Node(url, name="coordinator") as node:
@@ -91,15 +91,15 @@ async def large(quick: bool, rounds: int, python: str | None) -> AsyncIterator[R
             ours = await learned(url, size, rounds)
         theirs = await moved(url, size, rounds)
     told = f"{median(theirs) / median(ours):.2f}x ({median(ours):.2f} and {median(theirs):.2f} s)"
-    yield f"a round with {CLIENTS} clients and {size // MIB} MiB of weights, beside raw nats-py", told, ">= 1x"
+    yield f"a round with {CLIENTS} clients and {size // MIB} MiB of weights, compared with raw nats-py", told, ">= 1x"
 
 
 async def hidden(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """A round with masks, beside one without."""
+    """Compare a round with masks to a round without masks."""
     size = (1 if quick else 10) * MIB
     async with nats_server() as url, children("learning:add", url=url):
         plain = await learned(url, size, rounds)
         masked = await learned(url, size, rounds, masks(threshold=7))
         plain += await learned(url, size, rounds)
     told = f"{median(masked) / median(plain):.2f}x the time ({median(masked):.2f} and {median(plain):.2f} s)"
-    yield f"a round with masks and {size // MIB} MiB of weights, beside the plain sum", told, "<= 2x"
+    yield f"a round with masks and {size // MIB} MiB of weights, compared with the plain sum", told, "<= 2x"

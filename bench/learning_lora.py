@@ -47,9 +47,9 @@ def _evaluate(model: Any, plan: Plan) -> dict[str, float]:
 
 
 async def lora(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
-    """The bytes of each learner in a round with training and evaluation, beside those of the trained arrays."""
+    """Compare each learner's traffic in a round of training and evaluation with the size of the trained arrays."""
     if quick or not find_spec("peft"):
-        yield "bytes of a LoRA round", "not measured: needs PYTHONPATH=.venv-interop, and no --quick", ""
+        yield "bytes of a LoRA round", "not measured (set PYTHONPATH=.venv-interop and omit --quick)", ""
         return
     model = _load_model()
     trained = sum(each.numel() * each.element_size() for each in model.parameters() if each.requires_grad)
@@ -60,7 +60,7 @@ async def lora(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Ro
     first, *later = (np.diff(totals) / LEARNERS).tolist()
     for what, moved, required in (
         ("a LoRA round", max(later), "<= 3x"),
-        ("the first round, with the start", first, "<= 3x"),
+        ("the first round, including start-up", first, "<= 3x"),
     ):
         figure = f"{moved / trained:.2f}x ({moved:,.0f} and {trained:,} bytes)"
-        yield f"bytes for each learner in {what}, beside the trained arrays", figure, required
+        yield f"bytes for each learner in {what}, compared with the trained arrays", figure, required

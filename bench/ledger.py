@@ -1,12 +1,14 @@
-"""``python -m bench.ledger``: how fast a log is written, verified and proved, and what an audit of it finds.
+"""``python -m bench.ledger``: how fast a log is written, verified and proved, and which tampering an audit finds.
 
-* ``rate``: records appended to a folder, each batch synced before it is acknowledged, tiles written, a checkpoint each
-  second; how evenly checkpoints come at a steady rate, and cosigned ones; the same through the agent, from `Ledger.put`
-  on; an audit of all of it; proofs from its files;
-* ``edits``: every byte of a log of 1,000 records edited, one at a time;
-* ``lies``: the log cut off at every size, records in another order, forks; against the checkpoint of two witnesses.
+* ``rate``: records are appended to a folder. Each batch is synced before it is acknowledged, tiles are written, and a
+  checkpoint is made every second. The group also measures the intervals between checkpoints and between cosigned
+  checkpoints at a steady rate, appending through the agent with `Ledger.put`, an audit of the whole log, and proofs
+  from the log's files.
+* ``edits``: every byte of a log of 1,000 records is edited, one at a time.
+* ``lies``: the log is truncated at every size, reordered and forked. Truncated and forked logs are audited against a
+  checkpoint that two witnesses have cosigned.
 
-``--quick`` takes fewer of each. Exit status with ``--check``: 1 when a bar is missed.
+``--quick`` uses fewer records and attempts. With ``--check``, the exit status is 1 if a bar is missed.
 """
 
 from __future__ import annotations
@@ -59,20 +61,20 @@ RECORDS, QUICK_RECORDS = 1_000_000, 10_000
 BATCH = 1024
 PROOFS = 1000
 EDITED = 1000
-"""Records of the log that is tampered with."""
+"""The number of records in the log that is tampered with."""
 QUICK_STEP = 997
-"""With ``--quick``, one byte of so many is edited."""
+"""With ``--quick``, only one in this many bytes is edited."""
 PAYLOAD = b"p" * 128
 RATE, AGENT_RATE, PACE_S, PROOF_MS = 50_000.0, 20_000.0, 1.05, 5.0
 PACED_S, TICK_S = 15, 0.01
-"""Seconds of a steady rate, and from one lot of records to the next."""
+"""The duration of a run at a steady rate, and the interval between its batches, in seconds."""
 LOG, WITNESSES = Ed25519("bench/log", bytes(32)), (Ed25519("bench/one", b"1" * 32), Ed25519("bench/two", b"2" * 32))
 KEYS = [Key.of(LOG), *(Key.of(witness, COSIGNATURE) for witness in WITNESSES)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One figure. `bar`: what is asked, at least or (`most`) at most; None: told only."""
+    """One figure. `bar` is the required minimum, or the maximum if `most` is set. None means that there is no bar."""
 
     group: str
     what: str
@@ -91,7 +93,7 @@ class Row:
 
 
 def record(number: int) -> Record:
-    """One like those of a node's messages."""
+    """Return a record like those that are logged for a node's messages."""
     return Record(
         at_us=1_700_000_000_000_000 + number,
         kind=Kind.RECEIVED,
@@ -130,7 +132,7 @@ def rates(quick: bool) -> Iterator[Row]:
         cpu = time.process_time()
         seconds = asyncio.run(_through_the_agent(place / "agent", count))
         cpu = 1e6 * (time.process_time() - cpu) / count
-        note = f"from a Record to the disk: digest, protobuf, tree; {cpu:.1f} us of CPU each"
+        note = f"from a Record to the disk, including digest, protobuf and tree; {cpu:.1f} us of CPU each"
         yield Row(group="rate", what="Ledger.put, durable", value=count / seconds, unit="records/s", note=note)
         began = time.perf_counter()
         report = verify(place / "log", KEYS[:1])
@@ -145,14 +147,14 @@ def rates(quick: bool) -> Iterator[Row]:
 
 def _gaps(what: str, at: Sequence[float], rate: float, cpu_us: float, bar: float | None) -> Row:
     gaps = sorted(later - earlier for earlier, later in pairwise([0.0, *at])) or [inf]
-    note = f"greatest {gaps[-1]:.2f} s, of {len(gaps)}; {rate:,.0f} records/s came, {cpu_us:.1f} us of CPU each; "
+    note = f"longest of {len(gaps)} is {gaps[-1]:.2f} s; {rate:,.0f} records/s, {cpu_us:.1f} us of CPU each; "
     note += f"load {os.getloadavg()[0]:.1f}"
-    what = f"{what}: from one to the next, median"
+    what = f"{what}: median checkpoint interval"
     return Row(group="rate", what=what, value=gaps[len(gaps) // 2], unit="s", bar=bar, most=True, note=note)
 
 
 def _steadily(place: Path, seconds: int) -> Iterator[Row]:
-    """The agent, fed at a steady rate, and its two witnesses."""
+    """Measure the agent and its two witnesses while records arrive at a steady rate."""
     cpu = time.process_time()
     count, took, sealed, witnessed = asyncio.run(_feed(place, seconds))
     cpu = 1e6 * (time.process_time() - cpu) / count
@@ -161,8 +163,11 @@ def _steadily(place: Path, seconds: int) -> Iterator[Row]:
 
 
 async def _feed(place: Path, seconds: int) -> tuple[int, float, list[float], list[float]]:
-    """Records, the seconds until the last was durable, and after how many checkpoints and cosigned ones were there, to
-    10 ms."""
+    """Put records at a steady rate.
+
+    Returns the number of records, the seconds until the last record was durable, and the times at which checkpoints and
+    cosigned checkpoints appeared. These times have a resolution of 10 ms.
+    """
     one, two = (Witness(Folder(place / signer.name), signer, logs=[KEYS[0]]) for signer in WITNESSES)
     ledger = Ledger(
         Folder(place / "log"),
@@ -179,7 +184,7 @@ async def _feed(place: Path, seconds: int) -> tuple[int, float, list[float], lis
         while number < count:
             now = time.perf_counter() - began
             while number < min(count, int(AGENT_RATE * now)):
-                with suppress(Busy):  # counted
+                with suppress(Busy):  # counted in ledger.lost
                     ledger.put(record(number), PAYLOAD)
                 number += 1
             for note, seen in ((ledger.log.note, sealed), (ledger.witnessed, witnessed)):
@@ -193,7 +198,7 @@ async def _feed(place: Path, seconds: int) -> tuple[int, float, list[float], lis
 
 
 async def _append(folder: Path, entries: Sequence[bytes], rate: float = inf) -> tuple[float, list[float]]:
-    """Seconds that it took, and after how many each checkpoint was there."""
+    """Append the entries. Return the total seconds, and the seconds from the start to each checkpoint."""
     store = Folder(folder)
     await store.open()
     log = Log(store, LOG)
@@ -253,13 +258,13 @@ def _proofs(folder: Path, count: int) -> Iterator[Row]:
         longest = max(longest, len(proof))
         held = held and verify_inclusion(leaf_hash(reader.record(index)), index, count, proof, root)
     took.sort()
-    note = f"p50 {took[PROOFS // 2]:.3f} ms, greatest {took[-1]:.3f} ms, {1e3 * cpu / PROOFS:.3f} ms of CPU; "
-    note += f"of {count} records, from files; load {os.getloadavg()[0]:.1f}"
+    note = f"p50 {took[PROOFS // 2]:.3f} ms, max {took[-1]:.3f} ms, {1e3 * cpu / PROOFS:.3f} ms of CPU; "
+    note += f"log of {count} records, read from files; load {os.getloadavg()[0]:.1f}"
     p99 = took[PROOFS * 99 // 100] if held else float("inf")
     yield Row(group="rate", what="a proof, p99", value=p99, unit="ms", bar=PROOF_MS, most=True, note=note)
     most = ceil(log2(count))
     yield Row(
-        group="rate", what="its hashes, at most", value=longest, unit="", bar=most, most=True, note="ceil(log2 n)"
+        group="rate", what="most hashes in a proof", value=longest, unit="", bar=most, most=True, note="ceil(log2 n)"
     )
 
 
@@ -267,7 +272,7 @@ def _proofs(folder: Path, count: int) -> Iterator[Row]:
 
 
 async def _write(folder: Path, entries: Sequence[bytes]) -> bytes:
-    """A log, and its checkpoint as two witnesses hold it."""
+    """Write a log, and return its checkpoint with the cosignatures of two witnesses."""
     store = Folder(folder, sync=False)
     await store.open()
     log = Log(store, LOG)
@@ -279,10 +284,10 @@ async def _write(folder: Path, entries: Sequence[bytes]) -> bytes:
 
 
 def edits(quick: bool) -> Iterator[Row]:
-    """Each byte of each file."""
+    """Edit each byte of each file, and check that an audit detects the edit."""
     with tempfile.TemporaryDirectory(prefix="agentbus-ledger-") as place:
         folder, rng = Path(place) / "log", Random(2)
-        short = [Record(at_us=number, kind=Kind.DONE, agent="till") for number in range(EDITED)]  # an audit an edit
+        short = [Record(at_us=number, kind=Kind.DONE, agent="till") for number in range(EDITED)]  # one audit per edit
         held = asyncio.run(_write(folder, [write_record(each) for each in short]))
         (folder / "witnessed").write_bytes(held)
         tried = found = 0
@@ -296,12 +301,12 @@ def edits(quick: bool) -> Iterator[Row]:
                 found += not verify(folder, KEYS).ok
             path.write_bytes(content)
         whole = verify(folder, KEYS).ok
-        note = f"{found} of {tried}" if whole else "the log that nobody altered is not whole"
-        yield Row(group="edits", what="single bytes, found", value=found / tried * whole, unit="", bar=1.0, note=note)
+        note = f"{found} of {tried}" if whole else "the unaltered log fails the audit"
+        yield Row(group="edits", what="byte edits detected", value=found / tried * whole, unit="", bar=1.0, note=note)
 
 
 def lies(quick: bool) -> Iterator[Row]:
-    """What a log's own key signs."""
+    """Check that an audit detects truncated and forked logs that the log's own key has signed, and swapped records."""
     entries = [write_record(record(number)) for number in range(EDITED)]
     rng = Random(3)
     with tempfile.TemporaryDirectory(prefix="agentbus-ledger-") as place:
@@ -316,19 +321,19 @@ def lies(quick: bool) -> Iterator[Row]:
 
         sizes = range(0, EDITED, 97 if quick else 1)
         found = sum(audited(size, entries[:size]).first_broken == size for size in sizes)
-        note = f"{found} of {len(sizes)}, the first missing record named"
-        yield Row(group="lies", what="cut off, found", value=found / len(sizes), unit="", bar=1.0, note=note)
+        note = f"{found} of {len(sizes)}; the audit names the first missing record"
+        yield Row(group="lies", what="truncations detected", value=found / len(sizes), unit="", bar=1.0, note=note)
         count = 10 if quick else 1000
         found = 0
         for nth in range(count):
             forged = list(entries)
             forged[rng.randrange(EDITED)] = b"forged"
             found += any("a fork" in finding.text for finding in audited(nth, forged).findings)
-        note = f"{found} of {count}: a record replaced, all written and signed anew"
-        yield Row(group="lies", what="forks, found", value=found / count, unit="", bar=1.0, note=note)
+        note = f"{found} of {count}; one record is replaced, and the log is rewritten and signed again"
+        yield Row(group="lies", what="forks detected", value=found / count, unit="", bar=1.0, note=note)
         found = sum(_swapped(Path(place) / "true", entries, rng) for _ in range(count))
-        note = f"{found} of {count}: two records swapped, the first of them named"
-        yield Row(group="lies", what="another order, found", value=found / count, unit="", bar=1.0, note=note)
+        note = f"{found} of {count}; two records are swapped, and the audit names the first"
+        yield Row(group="lies", what="reorderings detected", value=found / count, unit="", bar=1.0, note=note)
 
 
 def _swapped(folder: Path, entries: Sequence[bytes], rng: Random) -> bool:
@@ -350,7 +355,7 @@ def _swapped(folder: Path, entries: Sequence[bytes], rng: Random) -> bool:
 GROUPS: dict[str, Callable[[bool], Iterator[Row]]] = {"rate": rates, "edits": edits, "lies": lies}
 
 
-# -- telling -----------------------------------------------------------------------------------------------------------
+# -- output ------------------------------------------------------------------------------------------------------------
 
 
 def show(console: Console, rows: Sequence[Row]) -> None:
@@ -367,17 +372,16 @@ def show(console: Console, rows: Sequence[Row]) -> None:
 
 
 def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
-    """The command's words."""
     parser = argparse.ArgumentParser(prog="python -m bench.ledger", description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--only", action="append", choices=list(GROUPS), help="this group; repeatable")
-    parser.add_argument("--quick", action="store_true", help="fewer of each: a smoke test")
-    parser.add_argument("--check", action="store_true", help="exit status 1 when a bar is missed")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures there, too")
+    parser.add_argument("--only", action="append", choices=list(GROUPS), help="run only this group (repeatable)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with fewer records and attempts")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this file")
     return parser.parse_args(argv)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Measures, prints, writes. Returns 1 when a bar is missed and ``--check`` was given."""
+    """Run the benchmark. Return 1 if ``--check`` was given and a bar is missed."""
     asked = arguments(argv)
     console = Console(width=None if sys.stdout.isatty() else 200)
     rows: list[Row] = []

@@ -1,4 +1,4 @@
-"""What a run was made on: the machine, the interpreters, the versions."""
+"""Describes the machine, the interpreters and the package versions of a run."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def peers_python() -> str:
 
 @cache
 def peers_versions() -> dict[str, str | None]:
-    """The versions that the peers' interpreter has; None for what is missing. Raises `NotInstalled`."""
+    """Return the versions in the peers' interpreter, with None for a missing package. Raises `NotInstalled`."""
     return _versions_in(peers_python(), PEERS, REMEDY)
 
 
@@ -55,7 +55,7 @@ def _versions_in(python: str, distributions: tuple[str, ...], remedy: str) -> di
 
 
 def clients_python() -> str:
-    """The interpreter of all sides that are compared with the clients of NATS: ``.venv-clients``, or this one."""
+    """Return the interpreter for the comparisons with NATS clients, which is ``.venv-clients`` or the current one."""
     folder = ROOT / ".venv-clients"
     return str(folder / "bin" / "python") if (folder / ".ready").exists() else sys.executable
 
@@ -81,7 +81,7 @@ def python_with(distribution: str) -> str:
 
 
 def description() -> dict[str, Any]:
-    """Everything that a reader of the numbers should know."""
+    """Return the facts about the machine and the software that are reported with the results."""
     return {
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
         "machine": _processor(),
@@ -97,7 +97,7 @@ def description() -> dict[str, Any]:
 
 
 def busy(told: dict[str, Any]) -> bool:
-    """Whether others used the machine: then the numbers are preliminary."""
+    """Return whether other programs were using the machine, which makes the numbers preliminary."""
     return float(told["load average before"]) > 0.25 * float(told["cores"] or 1)
 
 

@@ -1,15 +1,17 @@
-"""``python -m bench.market``: how good the market's mechanisms are, each beside an oracle that ran on the same input.
+"""``python -m bench.market``: the quality of the market mechanisms, each compared with an oracle on the same input.
 
-* ``assignment``: the distributed auction against scipy's Hungarian method, 10, 50 and 200 bidders;
-* ``bundles``: CBBA with one task an agent against the same, larger bundles against brute force, lossy networks too;
-* ``trading``: the double auction with traders of no intelligence against the sorted surplus;
-* ``truth``: the most that one bidder of a second-price auction gains by a lie, by brute force; first price beside it;
-* ``trust``: EigenTrust against networkx's PageRank, and jobs that fail under Kamvar's threat models A to D against the
-  same agents that choose at random;
-* ``ledger``: transfers on the escrow ledger, in several processes on a nats-server, with and without kills (SIGKILL)
-  of its writer and of who pays, against the auditor and the lists of who paid.
+* ``assignment``: the distributed auction with 10, 50 and 200 bidders, compared with scipy's Hungarian method.
+* ``bundles``: CBBA with one task per agent, compared with the Hungarian method. Larger bundles are compared with brute
+  force, also on lossy networks.
+* ``trading``: the double auction with zero-intelligence traders, compared with the maximum surplus.
+* ``truth``: the most that one bidder in a second-price auction can gain by lying, found by brute force. A first-price
+  auction is the baseline.
+* ``trust``: EigenTrust, compared with networkx's PageRank. Failed jobs under Kamvar's threat models A to D are compared
+  with the same agents choosing at random.
+* ``ledger``: transfers on the escrow ledger, in several processes on a nats-server, with and without SIGKILL of the
+  writer and the payers. The result is checked by the auditor and against the payers' own lists.
 
-All is seeded; only the ledger is timed. Exit status with ``--check``: 1 when a bar is missed.
+All runs are seeded, and only the ledger is timed. With ``--check``, the exit status is 1 if a bar is missed.
 """
 
 from __future__ import annotations
@@ -33,18 +35,18 @@ from . import machine
 from .markets import ledger, sharing, trading, trust, truth
 
 SIZES = {10: 300, 50: 30, 200: 5}
-"""Agents, and how many seeds."""
+"""The number of seeds for each number of agents."""
 QUICK_SIZES = {10: 5, 20: 2}
 LOSS, DELAY = 0.3, 3
 TEAMS = ((4, 6, 3), (3, 6, 6), (5, 5, 2))
-"""Agents, tasks, capacity: what brute force can still do."""
+"""The agents, tasks and capacity of teams that are small enough for brute force."""
 INSTANCES, LIES = 2_000, 60
 MARKETS = {10: 500, 100: 10}
-"""Buyers (and as many sellers), and how many markets."""
+"""The number of markets for each number of buyers. There are as many sellers as buyers."""
 ROUNDS = 10
 SOCIETIES = 5
 FALL = {"A": 0.8, "B": 0.8}
-"""By which share jobs that fail have to fall, where that is asked."""
+"""The required reduction in failed jobs, for the threat models that have a bar."""
 SAME = 1e-12
 PAGERANK_ALPHA = 0.15
 LEDGERS = (
@@ -54,12 +56,12 @@ LEDGERS = (
 )
 QUICK_LEDGERS = (ledger.Arm(transfers=800, kills=2, writers=1, agents=4, processes=2),)
 RATE = 1_000.0
-"""Transfers a second."""
+"""The required transfers per second."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One figure. `bar`: what is asked, at least or (`most`) at most; None: told only."""
+    """One figure. `bar` is the required minimum, or the maximum if `most` is set. None means that there is no bar."""
 
     group: str
     what: str
@@ -78,12 +80,11 @@ class Row:
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m bench.market", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=list(GROUPS), help="some of the figures")
-    parser.add_argument("--quick", action="store_true", help="few seeds: whether it works, no bars")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures there too")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument("--only", nargs="+", choices=list(GROUPS), help="run only these figures")
+    parser.add_argument("--quick", action="store_true", help="smoke test with few seeds, which skips some bars")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to this file")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
@@ -92,7 +93,7 @@ def assignment_rows(quick: bool) -> Iterator[Row]:
     for n, seeds in (QUICK_SIZES if quick else SIZES).items():
         runs = [sharing.auctioned(n, seed) for seed in range(seeds)]
         optimal = mean(run.reached == run.optimum and not run.conflicts for run in runs)
-        note = f"seeds 0 to {seeds - 1}; the least share of an optimum {min(run.share for run in runs):.6f}"
+        note = f"seeds 0 to {seeds - 1}; lowest share of the optimum {min(run.share for run in runs):.6f}"
         yield Row(group="assignment", what=f"n = {n}", value=optimal, unit="of seeds optimal", bar=1.0, note=note)
 
 
@@ -120,7 +121,7 @@ def bundle_rows(quick: bool) -> Iterator[Row]:
                 group="bundles",
                 what=f"{agents} agents, {tasks} tasks, bundles of {capacity}{lossy}",
                 value=min(run.share for run in runs),
-                unit="of the optimum, least",
+                unit="of the optimum, worst seed",
                 bar=0.5,
                 note=f"{len(runs)} seeds, mean {mean(run.share for run in runs):.4f}; {_ending(runs)}",
             )
@@ -143,7 +144,7 @@ def _ending(runs: Sequence[sharing.Shared]) -> str:
 def trading_rows(quick: bool) -> Iterator[Row]:
     """The double auction."""
     arms: list[tuple[str, Callable[[int, int], float], float | None]] = [
-        ("quotes rest", trading.efficiency, 0.95),
+        ("quotes stay in the book", trading.efficiency, 0.95),
         ("a trade clears all quotes", lambda traders, seed: trading.efficiency(traders, seed, clearing=True), None),
         ("3 units each", lambda traders, seed: trading.efficiency(traders, seed, units=3), None),
     ]
@@ -156,19 +157,19 @@ def trading_rows(quick: bool) -> Iterator[Row]:
                 value=mean(reached),
                 unit="of the surplus",
                 bar=None if quick else bar,
-                note=f"mean of {len(reached)} markets, least {min(reached):.3f}",
+                note=f"mean of {len(reached)} markets, lowest {min(reached):.3f}",
             )
 
 
 def truth_rows(quick: bool) -> Iterator[Row]:
-    """What lies gain."""
+    """Measure how much a bidder can gain by lying."""
     instances, lies = (20, 10) if quick else (INSTANCES, LIES)
     for pricing, bar in ((Pricing.SECOND, 0.0), (Pricing.FIRST, None)):
         count = instances if bar is not None else -(-instances // 10)
         best = max(truth.best_lie(seed, lies, pricing) for seed in range(count))
         note = f"{count} instances of 1 to 8 bidders, {lies} lies each, sales and procurements, values up to 1,000"
         baseline = "" if bar is not None else " (baseline)"
-        what = f"{pricing.value} price{baseline}: the best lie's gain"
+        what = f"{pricing.value} price{baseline}: largest gain from a lie"
         yield Row(group="truth", what=what, value=best, unit="ticks", bar=bar, most=True, note=note)
 
 
@@ -176,7 +177,7 @@ def trust_rows(quick: bool) -> Iterator[Row]:
     """EigenTrust."""
     sizes = {10: 3} if quick else {10: 20, 100: 10, 500: 2}
     worst = max(trust.difference(seed, agents) for agents, seeds in sizes.items() for seed in range(seeds))
-    note = f"greatest of {sum(sizes.values())} graphs of {', '.join(map(str, sizes))} agents"
+    note = f"maximum over {sum(sizes.values())} graphs of {', '.join(map(str, sizes))} agents"
     what = "difference from networkx's personalised PageRank"
     yield Row(group="trust", what=what, value=worst, unit="trust", bar=SAME, most=True, note=note)
     rounds = 3 if quick else ROUNDS
@@ -190,9 +191,9 @@ def trust_rows(quick: bool) -> Iterator[Row]:
         course = " ".join(f"{mean(run[n] for run in ours):.1%}" for n in range(rounds))
         yield Row(
             group="trust",
-            what=f"model {model}, {trust.MALICIOUS:.0%} malicious, alpha {alpha}: jobs that fail fall by",
+            what=f"model {model}, {trust.MALICIOUS:.0%} malicious, alpha {alpha}: reduction in failed jobs",
             value=1.0 - share / baseline,
-            unit="of those at random",
+            unit="of failures with random choice",
             bar=None if quick else bar,
             note=f"round {rounds}: {share:.1%} against {baseline:.1%}; round by round {course}; {len(ours)} seeds",
         )
@@ -208,9 +209,7 @@ def ledger_rows(quick: bool) -> Iterator[Row]:
         pauses = sorted(found.pauses_s)
         note = f"{found.took_s:.1f} s, {found.batches} commits"
         if pauses:
-            note += (
-                f"; nothing after a kill of the writer for {median(pauses):.2f} s (median), {pauses[-1]:.2f} s at most"
-            )
+            note += f"; pause after killing the writer {median(pauses):.2f} s (median), {pauses[-1]:.2f} s at most"
         yield Row(
             group="ledger",
             what=what,
@@ -221,8 +220,8 @@ def ledger_rows(quick: bool) -> Iterator[Row]:
         )
         zeros: list[tuple[str, int]] = [
             ("lost", found.lost),
-            ("doubled, or of nobody's asking", found.unknown),
-            ("accounts with another balance than the lists give", found.wrong),
+            ("duplicated or never requested", found.unknown),
+            ("accounts whose balance differs from the payers' lists", found.wrong),
             ("problems found by the auditor", len(found.problems)),
         ]
         for zero, count in zeros:
@@ -259,10 +258,10 @@ def _number(value: float) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Measures, prints, writes. Returns 1 when a bar is missed and ``--check`` was given."""
+    """Run the benchmark. Return 1 if ``--check`` was given and a bar is missed."""
     asked = arguments(argv)
     if "ledger" in (asked.only or GROUPS):
-        configure("error")  # of this process's nodes
+        configure("error")  # the log level of this process's nodes
     console = Console(width=None if sys.stdout.isatty() else 200)
     rows: list[Row] = []
     for name in asked.only or GROUPS:

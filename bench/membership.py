@@ -1,6 +1,7 @@
-"""``python -m bench.membership``: how soon and how truly members know who is alive, and what the fleet knows of itself.
+"""``python -m bench.membership``: the speed and accuracy of failure detection and of aggregation across a fleet.
 
-Simulated figures are decided by the seed; those marked real take processes, a nats-server and their time.
+The seed determines the simulated figures. Figures that are marked as real use processes and a nats-server, and run in
+real time.
 """
 
 from __future__ import annotations
@@ -32,25 +33,26 @@ FIGURES: tuple[Figure, ...] = (
 )
 RESULTS = ROOT / "bench" / "results" / "membership.json"
 UNSEEN_WIDTH = 200
-"""Columns of the table where there is no terminal to ask."""
+"""The width of the table when the output is not a terminal."""
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     names = [figure.name for figure in FIGURES]
     parser = argparse.ArgumentParser(prog="python -m bench.membership", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=names, metavar="NAME", help=f"some of: {', '.join(names)}")
-    parser.add_argument("--simulated", action="store_true", help="without processes and a broker")
-    parser.add_argument("--quick", action="store_true", help="a smoke test: whether it works, no numbers")
-    parser.add_argument("--seed", type=int, default=1, help="of all simulated chance; by default 1")
-    parser.add_argument("--minutes", type=float, default=30.0, help="virtual minutes at rest; by default 30")
-    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument(
+        "--only", nargs="+", choices=names, metavar="NAME", help=f"run only these figures: {', '.join(names)}"
+    )
+    parser.add_argument("--simulated", action="store_true", help="skip the figures that need processes and a broker")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
+    parser.add_argument("--seed", type=int, default=1, help="random seed of the simulations (default: 1)")
+    parser.add_argument("--minutes", type=float, default=30.0, help="virtual minutes to simulate at rest (default: 30)")
+    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"output file (default: {RESULTS})")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
 def measured(figure: Figure, asked: Asked) -> Outcome:
-    """Runs one figure. One that fails says why; the others go on."""
+    """Run one figure. A failure is recorded in the outcome, so that the other figures still run."""
     began = time.monotonic()
     try:
         lines = figure.run(asked)
@@ -69,7 +71,7 @@ def run(figures: Sequence[Figure], asked: Asked, told: Callable[[str], None]) ->
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs, prints and writes. Returns 1 when a figure failed, and, with ``--check``, when a bar was missed."""
+    """Run the benchmark. Return 1 if a figure failed, or if ``--check`` was given and a bar was missed."""
     options = arguments(argv)
     console = Console(width=None if sys.stdout.isatty() else UNSEEN_WIDTH)
     chosen = [figure for figure in FIGURES if not options.only or figure.name in options.only]
@@ -81,10 +83,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         outcomes = run(figures, asked, status.update)
     show(console, outcomes)
     if preliminary:
-        console.print("The numbers are preliminary: a smoke test, or others used the machine.", style="yellow")
+        console.print(
+            "The numbers are preliminary, because this was a smoke test or the machine was busy.", style="yellow"
+        )
     options.json.parent.mkdir(parents=True, exist_ok=True)
     options.json.write_text(json.dumps(document(outcomes, about, options.seed, preliminary), indent=1) + "\n")
-    console.print(f"written: {options.json}", markup=False, soft_wrap=True)
+    console.print(f"Wrote {options.json}", markup=False, soft_wrap=True)
     failed = any(outcome.why for outcome in outcomes)
     return int(failed or (options.check and any(outcome.missed for outcome in outcomes)))
 

@@ -1,13 +1,13 @@
-"""The Numenta Anomaly Benchmark's scoring: detections early in a labelled window earn most, false alarms cost.
+"""The scoring of the Numenta Anomaly Benchmark, which rewards early detections and penalizes false alarms.
 
-A detector gives each record of a file a score. One threshold, the best, is chosen over the whole corpus. At it, a
-window earns what its first detection is worth, or costs a miss; a detection outside windows costs what it is from -0 to
--1 the further it is past the window before it, times the profile's weight. The sum is normalised: 0 is a detector that
-detects nothing, 100 one that finds every window at its first record without a false alarm. The first 15% of a file, 750
-records at most, are not scored.
+A detector gives each record of a file a score. The best threshold is chosen once for the whole corpus. At that
+threshold, a labelled window earns the value of its first detection, or costs a miss. A detection outside the windows is
+worth between 0 and -1, times the profile's weight. It costs more the further it lies past the preceding window. The sum
+is normalised, so that a detector that detects nothing scores 0, and a detector that finds every window at its first
+record without a false alarm scores 100. The first 15% of a file, up to 750 records, are not scored.
 
 Reference: A. Lavin, S. Ahmad, "Evaluating Real-time Anomaly Detection Algorithms - the Numenta Anomaly Benchmark",
-ICMLA 2015, section II; the details as in NAB v1.1.
+ICMLA 2015, section II. The details follow NAB v1.1.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 PROBATION = 0.15
-"""The share of a file that is not scored ..."""
+"""The share at the start of a file that is not scored."""
 LONGEST = 5000
-"""... of this many records at most."""
+"""`PROBATION` applies to at most this many records."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +52,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """What a detection at a row that is scored is worth: in a window (its number over the corpus) or in none."""
+    """The value of a detection at a scored row. `window` is the window's number in the corpus, or None outside one."""
 
     worth: float
     window: int | None
@@ -70,7 +70,7 @@ class Result:
 
 
 def load(folder: Path) -> list[Series]:
-    """Every labelled file below ``data/``, as ``labels/combined_windows.json`` says."""
+    """Load every file in ``data/`` that ``labels/combined_windows.json`` lists."""
     labels: Mapping[str, Sequence[Sequence[str]]] = json.loads((folder / "labels/combined_windows.json").read_text())
     paths = sorted((folder / "data").glob("*/*.csv"))
     return [_series(path, labels[name]) for path in paths if (name := f"{path.parent.name}/{path.name}") in labels]
@@ -133,7 +133,7 @@ def _result(
 
 
 def _rows(corpus: Sequence[Series], scores: Sequence[Sequence[float]], costs: Profile) -> list[tuple[float, Point]]:
-    """Every row that is scored with its points, the highest score first."""
+    """Return the detector's score and the `Point` of every scored row, with the highest score first."""
     rows: list[tuple[float, Point]] = []
     first = 0
     for series, given in zip(corpus, scores, strict=True):
@@ -168,12 +168,12 @@ def points(series: Series, costs: Profile, first: int = 0) -> list[Point]:
 
 
 def sigmoid(where: float) -> float:
-    """Near 1 at a window's begin (-1), 0 at its end (0), near -1 long after it."""
+    """Return nearly 1 at the start of a window (-1), 0 at its end (0), and nearly -1 long after it."""
     return -1.0 if where > 3.0 else 2.0 / (1.0 + math.exp(5.0 * where)) - 1.0
 
 
 def time_s(text: str) -> float:
-    """Seconds since 1970 of a time as NAB writes it; it is taken for UTC."""
+    """Convert a NAB timestamp to Unix time. The timestamp is read as UTC."""
     return datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()
 
 

@@ -1,15 +1,16 @@
-"""``python -m bench.negotiation``: what delegating costs, how well it assigns, and what margins waste.
+"""``python -m bench.negotiation``: the cost of delegating, the quality of assignments, and the welfare lost to markups.
 
-* ``rate``: jobs delegated a second, on NATS, against the same exchange on raw nats-py (`bench.figures.contracts`).
-* ``assignment``: n jobs offered to n cooperative agents who take one each, the values uniform from 0 to 1: the total
-  against the optimum (scipy's Hungarian method), the mean of the seeds. The bar is for jobs that are offered at once,
-  as by a buyer who has n; beside it, one after the other.
-* ``welfare``: the value of what is done less its cost, as a function of the weight, from 0 to 1, among agents with
-  unequal markups (0 to 2), jobs of unequal values (0.5 to 1.5) and costs (0.3 to 1.3); the mean of the seeds. Both
-  ends are also run with `@cooperative` and `@competitive`.
+* ``rate``: jobs delegated per second on NATS, compared with the same exchange on raw nats-py
+  (`bench.figures.contracts`).
+* ``assignment``: n jobs are offered to n cooperative agents, which take one job each. Values are uniform from 0 to 1.
+  The figure is the total value relative to the optimum (scipy's Hungarian method), averaged over the seeds. The bar
+  applies to jobs that are offered at once, as by a buyer with n jobs. Offering them one after the other is also shown.
+* ``welfare``: the value of the completed jobs minus their cost, as a function of the weight from 0 to 1, averaged over
+  the seeds. Agents have different markups (0 to 2), and jobs have different values (0.5 to 1.5) and costs (0.3 to 1.3).
+  The two extremes are also run with `@cooperative` and `@competitive`.
 
-The last two run the library's own policies, award rules and contract net, without a wire. Exit status with
-``--check``: 1 when a bar is missed.
+The last two figures run the library's policies, award rules and contract net without a network. With ``--check``, the
+exit status is 1 if a bar is missed.
 """
 # scipy leaves its types open.
 # pyright: reportUnknownVariableType=false, reportUnknownArgumentType=false, reportMissingTypeStubs=false
@@ -53,19 +54,19 @@ AGENTS, JOBS = 5, 40
 MARKUPS = (0.0, 2.0)
 VALUES = (0.5, 1.5)
 COSTS = (0.3, 1.3)
-"""The market of the welfare, drawn uniformly: a markup for each agent, a value for each job, a cost for each pair."""
+"""The uniform ranges for ``welfare``: a markup for each agent, a value for each job, and a cost for each pair."""
 STEPS = 20
 NOISE = 2.0
-"""Standard errors of the difference between neighbours on the curve that a rise may have."""
+"""The number of standard errors by which the curve may rise between neighbouring points."""
 
 
 Values = list[list[float]]
-"""What each agent makes of each job."""
+"""The value of each job to each agent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One figure. `bar`: the least that is asked; None: told only."""
+    """One figure. `bar` is the required minimum, or None if the figure is only reported."""
 
     what: str
     value: float
@@ -81,10 +82,12 @@ class Row:
 def delegated(
     job: Question, value: float | None, agents: Sequence[tuple[PolicyState, float | None]]
 ) -> tuple[int, float] | None:
-    """One job by the library's contract net, without a wire: who does it, and what it costs; None: nobody.
+    """Delegate one job with the library's contract net, without a network.
+
+    Returns the winner's index and cost, or None if no agent takes the job.
 
     Args:
-        agents: each one's policy, and what the job would cost it.
+        agents: Each agent's policy, and its cost for the job.
     """
     names = [str(number) for number in range(len(agents))]
     net = Negotiation(lowest_bid(), value=value, expected=names, now=0.0, window_s=1.0, deadline_s=2.0)
@@ -152,7 +155,7 @@ def policy_of(kind: type[Agent], markup: float = 0.0) -> PolicyState:
 
 
 def one_after_the_other(values: Values) -> float:
-    """Each job is offered when the last is done; who has one does no other. Returns the total value."""
+    """Offer each job after the previous job is done, and return the total value. An agent takes only one job."""
     size = len(values)
     policy = policy_of(Helper)
     free = [True] * size
@@ -167,8 +170,10 @@ def one_after_the_other(values: Values) -> float:
 
 
 def at_once(values: Values) -> float:
-    """All jobs are offered at once, and all agents bid for all; who was awarded one refuses the others, and the next
-    best bid is taken. Returns the total value."""
+    """Offer all jobs at once, and return the total value.
+
+    All agents bid for all jobs. An agent that has won a job refuses the others, which go to the next best bid.
+    """
     size = len(values)
     names = [str(number) for number in range(size)]
     nets = [Negotiation(lowest_bid(), value=None, expected=names, now=0.0, window_s=1.0, deadline_s=2.0) for _ in names]
@@ -189,7 +194,7 @@ def at_once(values: Values) -> float:
 
 
 def ratio(size: int, seed: int, offered: Callable[[Values], float]) -> float:
-    """How near to the optimum cooperative agents come, one job each."""
+    """Return the share of the optimum that cooperative agents reach with one job each."""
     import numpy as np
     from scipy.optimize import linear_sum_assignment
 
@@ -206,7 +211,7 @@ def assignment_rows(seeds: int) -> Iterator[Row]:
         for how, offered, bar in (("at once", at_once, 0.92), ("one after the other", one_after_the_other, None)):
             found = [ratio(size, seed, offered) for seed in range(runs)]
             note = f"mean of {runs} seeds, {min(found):.3f} to {max(found):.3f}, standard error {spread(found):.4f}"
-            what = f"one job an agent, n = {size}, offered {how}, to the optimum"
+            what = f"share of the optimum, one job per agent, n = {size}, offered {how}"
             yield Row(what=what, value=mean(found), bar=bar, note=note)
 
 
@@ -216,7 +221,7 @@ def spread(found: Sequence[float]) -> float:
 
 
 def welfare(seed: int, kind: type[Agent], weight: float | None = None) -> float:
-    """Of one seed's market, among agents of a kind, with that weight if it is said."""
+    """Return the welfare of one seed's market with agents of one kind. `weight` overrides their policy's weight."""
     rng = Random(seed)
     markups = [rng.uniform(*MARKUPS) for _ in range(AGENTS)]
     policies = [policy_of(kind, markup) for markup in markups]
@@ -232,7 +237,7 @@ def welfare(seed: int, kind: type[Agent], weight: float | None = None) -> float:
 
 
 def welfare_rows(seeds: int) -> tuple[list[Row], list[tuple[float, float, float]]]:
-    """The figures, and the curve: weight, mean, standard error."""
+    """Return the figures, and the curve as tuples of weight, mean and standard error."""
     weights = [step / STEPS for step in range(STEPS + 1)]
     runs = [[welfare(seed, Mixed, weight) for seed in range(seeds)] for weight in weights]
     rises: list[float] = []
@@ -244,9 +249,9 @@ def welfare_rows(seeds: int) -> tuple[list[Row], list[tuple[float, float, float]
     note = f"mean of {seeds} seeds: W(0) {mean(runs[0]):.3f}, W(1) {mean(runs[-1]):.3f}"
     rows = [
         Row(what="welfare, W(0) / W(1)", value=mean(runs[0]) / mean(runs[-1]), bar=1.1, note=note),
-        Row(what="welfare: steps that rise beyond the noise, 1 for none", value=float(max(rises) <= 0), bar=1.0),
+        Row(what="welfare: no step rises beyond the noise (1 if true)", value=float(max(rises) <= 0), bar=1.0),
         Row(
-            what="welfare: the ends are the pure policies', 1 if so",
+            what="welfare: weights 0 and 1 match the pure policies (1 if true)",
             value=float(runs[0] == pure and runs[-1] == selfish),
             bar=1.0,
         ),
@@ -267,7 +272,7 @@ def picture(curve: Sequence[tuple[float, float, float]]) -> str:
     first, last = curve[0][1], curve[-1][1]
     left, right = at(curve[0][0], first), at(curve[-1][0], last)
     canvas = Canvas(600, 350, "welfare by the weight of the policies")
-    canvas.text(20, 20, f"Welfare of {JOBS} jobs: the value of what is done less its cost", bold=True)
+    canvas.text(20, 20, f"Welfare of {JOBS} jobs: value of the completed jobs minus their cost", bold=True)
     canvas.text(20, 38, "unit: the mean value of a job")
     canvas.area([at(*point) for point in upper + lower], "#4c9a2a", opacity=0.25)
     canvas.curve([at(weight, value) for weight, value, _ in curve], "#1a7f37")
@@ -284,16 +289,21 @@ def picture(curve: Sequence[tuple[float, float, float]]) -> str:
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m bench.negotiation", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=["rate", "assignment", "welfare"], help="some of the figures")
-    parser.add_argument("--seeds", type=int, default=200, help="of welfare, and of assignment at n = 10")
-    parser.add_argument("--rounds", type=int, help="of rate; by default 5")
-    parser.add_argument("--quick", action="store_true", help="few seeds and jobs: whether it works, no numbers")
+    parser.add_argument("--only", nargs="+", choices=["rate", "assignment", "welfare"], help="run only these figures")
     parser.add_argument(
-        "--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}; a plot beside"
+        "--seeds", type=int, default=200, help="number of seeds for welfare, and for assignment at n = 10"
     )
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument("--rounds", type=int, help="number of rounds for rate (default: 5)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with few seeds and jobs")
+    parser.add_argument(
+        "--json",
+        type=Path,
+        default=RESULTS,
+        metavar="FILE",
+        help=f"output file, with a plot next to it (default: {RESULTS})",
+    )
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
@@ -316,7 +326,7 @@ async def _rate(quick: bool, rounds: int | None, console: Console) -> Any:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Measures, prints, writes. Returns 1 when a side failed, or a bar was missed and ``--check`` was given."""
+    """Run the benchmark. Return 1 if a side failed, or if ``--check`` was given and a bar was missed."""
     asked = arguments(argv)
     wanted = asked.only or ["rate", "assignment", "welfare"]
     seeds = 4 if asked.quick else asked.seeds

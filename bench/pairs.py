@@ -1,4 +1,4 @@
-"""Two processes against each other: one that waits for messages, one that sends them."""
+"""Measures a pair of processes, of which one sends messages and the other receives them."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ DEADLINE_S = 90.0
 async def delivered(
     hear: str, hear_options: dict[str, Any], send: str, send_options: dict[str, Any], python: str = sys.executable
 ) -> Measures:
-    """Starts a hearer and a sender; the rate at which all messages arrived, from the first sent to the last heard, and
-    the processor time of the sender for each.
+    """Run a receiver and a sender, and return the delivery rate and the CPU time per message.
+
+    The rate is measured from the first message sent to the last message received.
 
     Args:
-        hear, send: sides, see `bench.child`; `hear_options` has the ``count``.
+        hear, send: The receiving and the sending side (see `bench.child`). `hear_options` must contain ``count``.
 
     Raises:
-        ChildFailed: either of them failed.
+        ChildFailed: One of the processes failed.
     """
     count = int(hear_options["count"])
     async with (
@@ -48,7 +49,7 @@ async def delivered(
 async def answered(
     answer: str, answer_options: dict[str, Any], ask: str, ask_options: dict[str, Any], python: str = sys.executable
 ) -> Measures:
-    """Starts one that answers and one that asks; what both measured. Raises `ChildFailed`."""
+    """Run a responder and a requester, and return the measurements of both. Raises `ChildFailed`."""
     async with child(answer, answer_options, python=python, deadline_s=DEADLINE_S) as answerer:
         await answerer.expect("ready")
         done = await alone(ask, ask_options, python)
@@ -58,7 +59,7 @@ async def answered(
 
 
 async def alone(target: str, options: dict[str, Any], python: str = sys.executable) -> Measures:
-    """Starts one process that measures itself; tells it to go when it is ready. Raises `ChildFailed`."""
+    """Run one process that measures itself, and send the start signal when it is ready. Raises `ChildFailed`."""
     async with child(target, options, python=python, deadline_s=DEADLINE_S) as only:
         heard = await only.hear()
         if heard["word"] == "ready":

@@ -1,6 +1,7 @@
-"""The comparisons as one self-contained HTML page with an SVG: how far each is from its bar, on a logarithmic axis.
+"""Plots how far each comparison is from its bar, as a self-contained HTML page with an SVG.
 
-A value is shown as a multiple of its bar, turned over where less is better: to the right of 1 the bar is met.
+Each value is shown as a multiple of its bar, on a logarithmic axis. The multiple is inverted where less is better, so
+every value to the right of 1 meets its bar.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ COLOURS = {"hoped": "#1a7f37", "met": "#4c9a2a", "missed": "#c62828", "lost": "#
 
 
 def page(outcomes: Sequence[Outcome], about: dict[str, Any], preliminary: bool) -> str:
-    """The page."""
+    """Return the HTML page."""
     rows = [row for outcome in outcomes for row in outcome.rows if row.comparison.bar is not None]
     height = STEP * (len(rows) + 2)
     canvas = Canvas(LABEL + WIDTH + 260, height, "distance of each comparison from its bar")
@@ -34,12 +35,12 @@ def page(outcomes: Sequence[Outcome], about: dict[str, Any], preliminary: bool) 
     for place, row in enumerate(rows):
         _draw_row(canvas, row, STEP * (place + 1))
     facts = escape(f"{about['when']}, {about['machine']}, {about['cores']} cores, {about['python']}")
-    warned = "<p><b>Others used the machine: the numbers are preliminary.</b></p>" if preliminary else ""
+    warned = "<p><b>The machine was busy, so the numbers are preliminary.</b></p>" if preliminary else ""
     methods = "".join(f"<dt>{escape(o.figure.title)}</dt><dd>{escape(o.figure.method)}</dd>" for o in outcomes)
     body = (
         f"<p>{facts}; nats-server {escape(about['nats-server'])}</p>{warned}"
-        "<p>How far each is from its bar: right of 1, the bar is met. The dot is the median of the rounds, the line "
-        "goes from the least to the greatest, the tick is what is hoped.</p>"
+        "<p>A comparison to the right of 1 meets its bar. The dot is the median of the rounds, the line "
+        "runs from the minimum to the maximum, and the tick marks the stretch goal.</p>"
         f"{canvas.svg()}<h2>How it was measured</h2><dl>{methods}</dl>"
     )
     return html_page("agentbus, compared", body, style="dt{font-weight:bold;margin-top:.6em}")
@@ -51,7 +52,7 @@ def _x(multiple: float) -> float:
 
 
 def _multiple(value: float, asked: Comparison) -> float:
-    """How many times the bar; turned over where less is better."""
+    """Return the value as a multiple of the bar, inverted where less is better."""
     assert asked.bar is not None
     return value / asked.bar if asked.better == "more" else asked.bar / max(value, 1e-9)
 

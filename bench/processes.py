@@ -1,6 +1,6 @@
-"""Children of a benchmark, as their parent sees them: started, told, heard, ended.
+"""Starts a benchmark's child processes, exchanges messages with them, and stops them.
 
-Invariant: no child outlives the ``async with`` it was started in; each has a deadline of its own besides.
+No child outlives the ``async with`` block that started it. Each child also has its own deadline.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 END_S = 3.0
-"""Seconds that a child has to end by itself once it has said all."""
+"""The seconds that a child has to exit by itself after its last message."""
 
 
 class ChildFailed(Exception):
-    """A child ended, or said nothing, before it had told its results. The text ends with what it wrote to stderr."""
+    """A child exited or timed out before it reported its results. The message ends with the child's stderr."""
 
 
 class Child:
-    """One running child. Made by `child`."""
+    """A running child process. Use `child` to create one."""
 
     def __init__(self, process: asyncio.subprocess.Process, name: str, errors: Path, deadline: float) -> None:
         self._process = process
@@ -39,41 +39,41 @@ class Child:
         return self._process.pid
 
     def tell(self, **facts: Any) -> None:
-        """Says one thing to the child."""
+        """Send a message to the child."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps(facts).encode() + b"\n")
 
     async def hear(self) -> dict[str, Any]:
-        """The next thing that the child says; its ``word`` says what. Raises `ChildFailed`."""
+        """Return the child's next message, whose ``word`` field gives its kind. Raises `ChildFailed`."""
         assert self._process.stdout is not None
         left = self._deadline - asyncio.get_running_loop().time()
         try:
             async with asyncio.timeout(max(0.0, left)):
                 line = await self._process.stdout.readline()
         except TimeoutError:
-            raise ChildFailed(f"{self._name} said nothing before its deadline{self._complaint()}") from None
+            raise ChildFailed(f"{self._name} sent no message before its deadline{self._complaint()}") from None
         if not line:
             status = await self.ended()
             raise ChildFailed(f"{self._name} ended with status {status}{self._complaint()}")
         return json.loads(line)
 
     async def expect(self, word: str) -> dict[str, Any]:
-        """What the child says next, which must be `word`. Raises `ChildFailed`."""
+        """Return the child's next message, which must be of the kind `word`. Raises `ChildFailed`."""
         heard = await self.hear()
         if heard["word"] != word:
-            raise ChildFailed(f"{self._name} said {heard['word']!r} where {word!r} was due{self._complaint()}")
+            raise ChildFailed(f"{self._name} sent {heard['word']!r} instead of {word!r}{self._complaint()}")
         return heard
 
     async def ended(self, *, timeout_s: float = END_S) -> int:
-        """The exit status, once the process has ended. Raises `ChildFailed` when it goes on."""
+        """Wait for the process to exit, and return its status. Raises `ChildFailed` if it keeps running."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._process.wait()
         except TimeoutError:
-            raise ChildFailed(f"{self._name} goes on after it was done{self._complaint()}") from None
+            raise ChildFailed(f"{self._name} did not exit after it was done{self._complaint()}") from None
 
     async def kill(self) -> None:
-        """Ends it, if it hasn't ended."""
+        """Kill the process if it is still running."""
         with suppress(ProcessLookupError):
             self._process.kill()
         await self._process.wait()
@@ -87,13 +87,13 @@ class Child:
 async def child(
     target: str, options: dict[str, Any], *, python: str = sys.executable, deadline_s: float = 60.0
 ) -> AsyncGenerator[Child]:
-    """Starts ``MODULE:FUNCTION`` in a process of its own, and ends it on leaving.
+    """Run ``MODULE:FUNCTION`` in a separate process, and stop the process at the end of the block.
 
     Args:
-        target: see `bench.child`.
-        options: keyword arguments of the function.
-        python: the interpreter.
-        deadline_s: seconds after which the child ends itself.
+        target: The function to run. See `bench.child`.
+        options: The keyword arguments of the function.
+        python: The interpreter.
+        deadline_s: The seconds after which the child exits by itself.
     """
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     with tempfile.NamedTemporaryFile(prefix="bench-", suffix=".log") as errors:

@@ -1,13 +1,13 @@
-"""``python -m bench.security``: what signing costs, what gets past it, and what it refuses by mistake.
+"""``python -m bench.security``: the cost of signing, and counts of accepted attacks and refused honest frames.
 
-* ``rate``: signed and verified events, delivered between two processes on a nats-server, against the same unsigned:
-  coalesced into frames of up to 64 KiB, and one message a frame.
-* ``attacks``: frames forged, altered, re-addressed and replayed, 100,000 of them, through a bare connection
-  (`bench.attacks`). What is counted is what a handler saw, or a requester took for an answer.
-* ``honest``: frames of honest nodes, 100,000 of them, delayed, reordered, and redelivered after failures, crashes and
-  restarts, in a simulation and on a nats-server. What is counted is what was refused.
+* ``rate``: signed and verified events between two processes on a nats-server, compared with unsigned events. The events
+  are coalesced into frames of up to 64 KiB, or sent as one message per frame.
+* ``attacks``: 100,000 forged, altered, re-addressed and replayed frames are sent through a raw connection
+  (`bench.attacks`). The figure counts the frames that a handler received or that a requester accepted as a reply.
+* ``honest``: 100,000 frames of honest nodes are delayed, reordered, and redelivered after failures, crashes and
+  restarts, in a simulation and on a nats-server. The figure counts the refused frames.
 
-Exit status with ``--check``: 1 when a bar is missed.
+With ``--check``, the exit status is 1 if a bar is missed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ FIGURES = ("rate", "attacks", "honest")
 
 
 async def delivered(ground: Ground, *, signed: bool, alone: bool = False, durable: bool = False) -> Measures:
-    """One run of one side: events heard a second, from the first published to the last handled."""
+    """Run one side once, and measure the events per second from the first publish to the last handler call."""
     count = ground.count(20_000 if durable else 40_000 if alone else 300_000, 1_000)
     common = {"url": ground.url, "realm": ground.fresh("signed"), "count": count, "signed": signed, "durable": durable}
     async with (
@@ -64,7 +64,7 @@ async def delivered(ground: Ground, *, signed: bool, alone: bool = False, durabl
 
 
 def rate_figures() -> tuple[Figure, ...]:
-    """Signed against unsigned: of each kind one right after the other, and the next time the other way round."""
+    """Return the figures that compare signed with unsigned events. The order of the two sides alternates."""
     return (
         _rates(
             "coalesced",
@@ -75,8 +75,8 @@ def rate_figures() -> tuple[Figure, ...]:
             _Line("a_frame"),
         ),
         _rates(
-            "one a frame",
-            f"40,000 of {SAMPLE_BYTES} bytes with spread=True: one a frame.",
+            "one per frame",
+            f"40,000 messages of {SAMPLE_BYTES} bytes with spread=True, one per frame.",
             5,
             _Line("rate", 5000.0, alone=True),
             _Line("rate"),
@@ -85,7 +85,7 @@ def rate_figures() -> tuple[Figure, ...]:
         ),
         _rates(
             "durable",
-            f"20,000 durable ones of {SAMPLE_BYTES} bytes, each in a frame, 64 stored at once.",
+            f"20,000 durable events of {SAMPLE_BYTES} bytes, one per frame, with 64 stored at a time.",
             5,
             _Line("rate"),
             _Line("of_cpu"),
@@ -95,7 +95,7 @@ def rate_figures() -> tuple[Figure, ...]:
 
 
 class _Line(NamedTuple):
-    """What is compared. `alone`: held against the bar by itself."""
+    """A measurement to compare. With `alone`, the measurement itself is compared with the bar, not its ratio."""
 
     measure: str
     bar: float | None = None
@@ -104,8 +104,8 @@ class _Line(NamedTuple):
 
 _TITLES = {
     "rate": ("events delivered", "events/s"),
-    "of_cpu": ("events delivered, by processor time", "events/s"),
-    "a_frame": ("messages in a frame", "messages"),
+    "of_cpu": ("events delivered, by CPU time", "events/s"),
+    "a_frame": ("messages per frame", "messages"),
 }
 
 
@@ -124,11 +124,12 @@ def _rates(kind: str, what: str, rounds: int, *lines: _Line, **how: bool) -> Fig
     ]
     return Figure(
         name=f"rate, {kind}",
-        title="Signed and verified events, against the same unsigned",
+        title="Signed and verified events, compared with unsigned events",
         method=(
-            f"{what} `await node.publish(message)` in a loop, one publisher and one subscriber process. One signature "
-            "a frame. From the first publish to the last handler call; all are counted. 'By processor time': events a "
-            "second of the busier of the two processes, which is what they would reach on processors of their own."
+            f"{what} One process calls `await node.publish(message)` in a loop, and another process subscribes. Each "
+            "frame has one signature. The time runs from the first publish to the last handler call, and all events "
+            "are counted. 'By CPU time' is the events per CPU second of the busier process, which is the rate that "
+            "the two processes would reach if each had its own CPU core."
         ),
         sides=(
             Side("signed", partial(delivered, signed=True, **how)),
@@ -141,7 +142,7 @@ def _rates(kind: str, what: str, rounds: int, *lines: _Line, **how: bool) -> Fig
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """What came of so many attempts. `wrong`: accepted attacks, or refused honest frames; none is the bar."""
+    """The result of a number of attempts. `wrong` counts accepted attacks or refused honest frames, and must be 0."""
 
     what: str
     attempts: int
@@ -150,13 +151,13 @@ class Row:
 
 
 def attack_rows(quick: bool) -> Iterator[Row]:
-    """Nothing forged is to be accepted."""
+    """Count the attacks that are accepted."""
     for name, tried, accepted, told in asyncio.run(attacked(100 if quick else 100_000)):
         yield Row(what=f"attack: {name}", attempts=tried, wrong=accepted, note=told)
 
 
 def honest_rows(quick: bool) -> Iterator[Row]:
-    """Nothing honest is to be refused."""
+    """Count the honest frames that are refused."""
     tried, refused, told = honest(500 if quick else 80_000)
     yield Row(what="honest, in a simulation", attempts=tried, wrong=refused, note=told)
 
@@ -170,7 +171,7 @@ def honest_rows(quick: bool) -> Iterator[Row]:
 
 def show(console: Console, rows: Sequence[Row]) -> None:
     """Prints the counts."""
-    shown = Table(title="What gets past, and what is refused by mistake", title_justify="left")
+    shown = Table(title="Accepted attacks and refused honest frames", title_justify="left")
     for heading in ("what", "attempts", "wrong", "bar", "verdict", "note"):
         shown.add_column(heading, overflow="fold")
     for row in rows:
@@ -190,18 +191,17 @@ async def _rate(quick: bool, rounds: int | None, console: Console) -> list[Outco
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m bench.security", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=FIGURES, help="some of the figures")
-    parser.add_argument("--rounds", type=int, help="of each rate; by default 15 and 5")
-    parser.add_argument("--quick", action="store_true", help="few messages: whether it works, no numbers")
-    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}")
-    parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")
+    parser.add_argument("--only", nargs="+", choices=FIGURES, help="run only these figures")
+    parser.add_argument("--rounds", type=int, help="number of rounds for each rate (default: 15 if coalesced, else 5)")
+    parser.add_argument("--quick", action="store_true", help="smoke test with few messages")
+    parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"output file (default: {RESULTS})")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Measures, prints, writes. Returns 1 when a side failed, or a bar was missed and ``--check`` was given."""
+    """Run the benchmark. Return 1 if a side failed, or if ``--check`` was given and a bar was missed."""
     asked = arguments(argv)
     wanted = asked.only or FIGURES
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))

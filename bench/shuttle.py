@@ -1,9 +1,9 @@
-"""The Shuttle's telemetry as a bench: how well half-space trees rank its anomalies, how fast, and whether agents that
-gossip agree on what an alarm is.
+"""Measures the accuracy and speed of half-space trees on the Shuttle telemetry, and alarms with gossiped thresholds.
 
-Of the gossip: each of `AGENTS` scores its share of the records. What it tells others is a sketch of its scores, never a
-record; push-pull gossip merges the sketches, with packets lost; each takes its own estimate of the fleet's quantile for
-its threshold, and raises its own alarms. They are compared with the alarms of one who sees all scores and sorts them.
+In the gossip figure, each of `AGENTS` agents scores its share of the records. An agent sends only a sketch of its
+scores, never a record. Push-pull gossip merges the sketches, with some packet loss. Each agent uses its own estimate of
+the fleet's quantile as its threshold, and raises its own alarms. These alarms are compared with the alarms of a central
+observer that sorts all scores.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from agentbus.detection.detectors import HalfSpaceTrees
 AGENTS = 12
 LOSS = 0.05
 ALARMS = 0.07
-"""The share of the records that is to raise an alarm."""
+"""The share of the records that should raise an alarm."""
 BIN = 1.0 / 4096.0
-"""Width of the sketch's bins: scores are from 0 to 1."""
+"""The width of the sketch's bins. Scores range from 0 to 1."""
 SHARE = "scores"
 
 
@@ -36,21 +36,21 @@ class Stream:
 
 @dataclass(frozen=True, slots=True)
 class Scored:
-    """What one pass over a stream gave."""
+    """The scores and the CPU time of one pass over a stream."""
 
     scores: Sequence[float]
     elapsed_s: float
 
 
 def telemetry(limit: int | None = None) -> Stream:
-    """NASA's, as it comes with river."""
+    """Load NASA's Shuttle telemetry, which ships with river."""
     loaded = load(None, None, limit)
     assert loaded.labels is not None
     return Stream([tuple(map(float, record)) for record in loaded.records], [bool(label) for label in loaded.labels])
 
 
 def ours(stream: Stream, trees: int, seed: int) -> Scored:
-    """Scored by what we ship."""
+    """Score the stream with the half-space trees of agentbus."""
     detector = HalfSpaceTrees(trees=trees, seed=seed)
     begun = time.process_time()
     scores = [detector.score(0.0, record) for record in stream.records]
@@ -58,7 +58,7 @@ def ours(stream: Stream, trees: int, seed: int) -> Scored:
 
 
 def rivers(stream: Stream, trees: int, seed: int) -> Scored:
-    """The baseline: river's own, in a plain loop."""
+    """Score the stream with river's half-space trees in a plain loop, as a baseline."""
     from river.anomaly import HalfSpaceTrees as Rivers
     from river.preprocessing import MinMaxScaler
 
@@ -108,13 +108,13 @@ def roc_auc(scores: Sequence[float], labels: Sequence[bool]) -> float:
 
 
 def central_alarms(scores: Sequence[float], share: float = ALARMS) -> set[int]:
-    """The alarms of one who sees all: above the exact quantile."""
+    """Return the alarms of a central observer, which are the scores above the exact quantile."""
     threshold = sorted(scores)[int((1.0 - share) * len(scores))]
     return {place for place, score in enumerate(scores) if score > threshold}
 
 
 def local_alarms(scores: Sequence[float], owners: Sequence[int], share: float = ALARMS) -> set[int]:
-    """The baseline without gossip: each takes the quantile of its own scores."""
+    """Return the baseline without gossip, in which each agent uses the quantile of its own scores."""
     alarms: set[int] = set()
     for agent in set(owners):
         mine = [place for place, owner in enumerate(owners) if owner == agent]
@@ -134,7 +134,7 @@ def gossiped_alarms(scores: Sequence[float], owners: Sequence[int], seed: int, s
     thresholds: dict[int, float] = {}
     for agent in agents:
         estimate = rounds.estimate(f"agent-{agent}", SHARE)
-        assert estimate is not None, f"agent-{agent} knows nothing of the fleet"
+        assert estimate is not None, f"agent-{agent} has no estimate for the fleet"
         thresholds[agent] = estimate.quantile(1.0 - share)
     return {place for place, score in enumerate(scores) if score > thresholds[owners[place]]}
 

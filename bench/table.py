@@ -23,14 +23,14 @@ def number(value: float) -> str:
 
 
 def spread(value: Spread | None) -> str:
-    """The median, the least and the greatest."""
+    """Format the median, the minimum and the maximum."""
     if value is None:
         return ""
     return f"{number(value.median)} ({number(value.least)} to {number(value.greatest)})"
 
 
 def bar(row: Row) -> str:
-    """What is asked for, and hoped."""
+    """Format the bar and the stretch goal."""
     asked = row.comparison
     if asked.bar is None:
         return ""
@@ -40,8 +40,8 @@ def bar(row: Row) -> str:
 
 
 def show(console: Console, outcomes: Sequence[Outcome], about: dict[str, Any], preliminary: bool) -> None:
-    """Prints the table, what went wrong, and what it was made on."""
-    table = Table(title="agentbus, compared: median (least to greatest) of the rounds", title_justify="left")
+    """Print the table, any problems, and a description of the machine."""
+    table = Table(title="agentbus, compared: median (min to max) of the rounds", title_justify="left")
     for heading in HEADINGS:
         table.add_column(heading, overflow="fold")
     for outcome in outcomes:
@@ -64,7 +64,7 @@ def show(console: Console, outcomes: Sequence[Outcome], about: dict[str, Any], p
         console.print(line, markup=False, soft_wrap=True)
     if preliminary:
         console.print(
-            f"Others used the machine (load {about['load average before']}): the numbers are preliminary.",
+            f"The machine was busy (load {about['load average before']}), so the numbers are preliminary.",
             style="yellow",
         )
 

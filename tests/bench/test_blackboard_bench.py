@@ -33,5 +33,5 @@ def test_it_runs_and_writes(tmp_path: Path) -> None:
     target = tmp_path / "out.json"
     assert blackboard.main(["--seeds", "1", "--sizes", "4", "--only", "one", "rest", "--json", str(target)]) == 0
     one, rest = json.loads(target.read_text())
-    assert (one["figure"], rest["unit"]) == ("one", "bytes a node and period")
+    assert (one["figure"], rest["unit"]) == ("one", "bytes per node and period")
     assert 40 < rest["median"] < 200

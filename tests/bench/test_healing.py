@@ -83,4 +83,4 @@ def test_options(capsys: pytest.CaptureFixture[str]) -> None:
     assert [arm.name for arm in arms] == ["stop", "kill"]
     with pytest.raises(SystemExit):
         arguments(["--kind", "fire"])
-    assert "--kind fire: use some of kill" in capsys.readouterr().err
+    assert "--kind fire is unknown. Choose from kill" in capsys.readouterr().err

@@ -9,7 +9,7 @@ import pytest
 
 from bench import ledger
 
-PACED = "append at 50,000 records/s: from one to the next, median"
+PACED = "append at 50,000 records/s: median checkpoint interval"
 RATES = ("append, durable", PACED, "Ledger.put, durable", "verify", "a proof, p99")
 """What a busy machine may miss."""
 
@@ -21,7 +21,7 @@ def test_the_quick_bench(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> 
     assert {figure["group"] for figure in figures.values()} == set(ledger.GROUPS)
     assert [what for what, figure in figures.items() if figure["missed"] and what not in RATES] == []
     assert all(figures[what]["value"] > 0 for what in RATES)
-    assert "single bytes, found" in capsys.readouterr().out
+    assert "byte edits detected" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
