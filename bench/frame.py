@@ -115,6 +115,8 @@ class Spread:
 
 
 Verdict = Literal["hoped", "met", "missed", "told", "lost", "not installed", "failed"]
+VERDICT_LABELS = {"hoped": "goal met", "told": "no bar"}
+"""Tables and plots show these words instead of the verdicts that the JSON output uses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from .frame import Outcome, Row, Spread
+from .frame import VERDICT_LABELS, Outcome, Row, Spread
 
 HEADINGS = ("figure", "comparison", "ratio, or our measure", "bar", "verdict", "ours", "theirs", "unit", "rounds")
 STYLES = {"hoped": "bold green", "met": "green", "missed": "bold red", "lost": "bold red", "failed": "bold red"}
@@ -35,7 +35,7 @@ def bar(row: Row) -> str:
     if asked.bar is None:
         return ""
     sign = ">=" if asked.better == "more" else "<="
-    hoped = f", hoped {number(asked.hoped)}" if asked.hoped is not None else ""
+    hoped = f", goal {number(asked.hoped)}" if asked.hoped is not None else ""
     return f"{sign} {number(asked.bar)}{hoped}"
 
 
@@ -49,7 +49,8 @@ def show(console: Console, outcomes: Sequence[Outcome], about: dict[str, Any], p
         for row in outcome.rows:
             style = STYLES.get(row.verdict, "dim")
             rounds = str(row.ours.rounds) if row.ours else "0"
-            judged = (spread(row.judged), bar(row), f"[{style}]{row.verdict}[/{style}]")
+            verdict = VERDICT_LABELS.get(row.verdict, row.verdict)
+            judged = (spread(row.judged), bar(row), f"[{style}]{verdict}[/{style}]")
             measured = (spread(row.ours), spread(row.theirs), row.comparison.unit, rounds)
             table.add_row(outcome.figure.name, row.comparison.title, *judged, *measured)
     console.print(table)
