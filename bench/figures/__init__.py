@@ -1,4 +1,4 @@
-"""The figures, one module each."""
+"""The figures that ``python -m bench`` measures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that a budget pays for, where the worker charges it and where the owner's node does."""
+"""The latency of requests that are charged to a budget, either by the worker or by the owner's node."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ from ..frame import Comparison, Figure, Ground, Measures, Side
 from ..pairs import answered
 
 OURS = "bench.sides.budgets"
-KINDS = {"free": "no budget", "agent": "one account for all", "turn": "an account for each"}
+KINDS = {"free": "no budget", "agent": "one shared account", "turn": "one account per request"}
 
 
 async def charged(ground: Ground, *, signed: bool) -> Measures:
-    """An owner and a worker in processes of their own."""
+    """Run the budget's owner and a worker in separate processes."""
     common = {"url": ground.url, "realm": ground.fresh("budgets"), "signed": signed}
     return await answered(f"{OURS}:work", common, f"{OURS}:ask", {**common, "count": ground.count(1_000, 20)})
 
 
 FIGURE = Figure(
     name="budgets",
-    title="Requests that a budget pays for",
+    title="Requests charged to a budget",
     method=(
-        "One request after the other to an agent in another process, which charges the budget a call and answers. "
-        "Where frames are signed, it asks the owner's node to do that. The median of 1,000 of each kind."
+        "Requests are sent one at a time to an agent in another process, which charges one call to the budget and "
+        "replies. If frames are signed, the agent asks the owner's node to charge the budget. The result is the "
+        "median of 1,000 requests of each kind."
     ),
     sides=(Side("signed", partial(charged, signed=True)), Side("not signed", partial(charged, signed=False))),
     comparisons=tuple(

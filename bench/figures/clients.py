@@ -24,7 +24,7 @@ def _common(ground: Ground, client: str) -> dict[str, Any]:
 
 
 async def events(ground: Ground, client: str, *, full: int, per_iteration: int, stages: int = 0) -> Measures:
-    """Events from one process to another, through `stages` further processes that relay them."""
+    """Send events from one process to another, through `stages` further processes that relay them."""
     python, common, count = python_with_client(client), _common(ground, client), ground.count(full, 500)
     async with AsyncExitStack() as stack:
         relays = [
@@ -44,7 +44,7 @@ async def events(ground: Ground, client: str, *, full: int, per_iteration: int, 
 
 
 async def latency(ground: Ground, client: str) -> Measures:
-    """Events on a schedule, and their delays."""
+    """Publish events on a schedule and measure their latency."""
     common = {**_common(ground, client), "count": ground.count(2 * RATE, 500)}
     receiver, sender = f"{SIDES}:count_events", f"{SIDES}:publish_on_schedule"
     python = python_with_client(client)
@@ -61,11 +61,11 @@ async def requests(ground: Ground, client: str, *, full: int, width: int) -> Mea
 def _rates(
     name: str, title: str, method: str, run: Callable[..., Awaitable[Measures]], unit: str, bar: float | None
 ) -> Figure:
-    """A figure that holds the rate against the fastest client, and also shows each client."""
+    """Build a figure that compares the rate with the fastest client, and also with each client."""
     rate = partial(Comparison, measure="rate", unit=unit, ours="agentbus")
     return Figure(
         name=name,
-        title=f"{title.capitalize()}, against the Python clients of NATS",
+        title=f"{title.capitalize()}, against the Python NATS clients",
         method=f"{method} Every side builds, serializes and parses each message, and runs on the same interpreter.",
         sides=tuple(Side(client, partial(run, client=client)) for client in ("agentbus", *CLIENTS)),
         comparisons=(
@@ -79,22 +79,22 @@ FIGURES = (
     _rates(
         "steady",
         "one event in each loop iteration",
-        "40,000 events, with `await asyncio.sleep(0)` after each.",
+        "The sender publishes 40,000 events and calls `await asyncio.sleep(0)` after each.",
         partial(events, full=40_000, per_iteration=1),
         "events/s",
         1.1,
     ),
     Figure(
         name="latency",
-        title="Latency of events at 20,000 a second, against nats-py",
+        title="Latency of events at 20,000 per second, against nats-py",
         method=(
-            "40,000 events on a fixed schedule, each in a loop iteration of its own. A latency counts from the time at "
-            "which the event was due, so a sender that falls behind does not hide it."
+            "The sender publishes 40,000 events on a fixed schedule, one in each loop iteration. Latency is measured "
+            "from the time at which the event was due, so it includes the delay of a sender that falls behind."
         ),
         sides=tuple(Side(client, partial(latency, client=client)) for client in ("agentbus", "nats-py")),
         comparisons=(
             Comparison(
-                title="p99 latency at 20,000 events a second, minus that of nats-py",
+                title="p99 latency at 20,000 events per second, agentbus minus nats-py",
                 measure="p99_ms",
                 unit="ms",
                 ours="agentbus",
@@ -108,7 +108,7 @@ FIGURES = (
     _rates(
         "burst",
         "a burst of new events",
-        f"100,000 events, {BURST} in each loop iteration.",
+        f"The sender publishes 100,000 events, {BURST} in each loop iteration.",
         partial(events, full=100_000, per_iteration=BURST),
         "events/s",
         1.8,
@@ -116,7 +116,7 @@ FIGURES = (
     _rates(
         "one-request",
         "one request at a time",
-        "2,000 requests to any agent, or to a queue group, one after the other.",
+        "The caller sends 2,000 requests to any agent, or to a queue group, one at a time.",
         partial(requests, full=2_000, width=1),
         "requests/s",
         0.95,
@@ -124,7 +124,7 @@ FIGURES = (
     _rates(
         "any-requests",
         "64 requests at once, to any agent",
-        "20,000 requests to any agent, or to a queue group, by 64 coroutines.",
+        "64 coroutines send a total of 20,000 requests to any agent, or to a queue group.",
         partial(requests, full=20_000, width=64),
         "requests/s",
         1.0,
@@ -132,8 +132,8 @@ FIGURES = (
     _rates(
         "pipeline",
         "a pipeline of three agents",
-        "30,000 events pass three agents in three processes, and each handler publishes one new event for each that "
-        "it receives. A fourth process publishes one event in each loop iteration, and a fifth counts the results.",
+        "30,000 events pass through three agents in three processes. Each handler publishes one new event per event "
+        "received. A fourth process publishes one event in each loop iteration, and a fifth counts the results.",
         partial(events, full=30_000, per_iteration=1, stages=STAGES),
         "events/s",
         None,

@@ -1,4 +1,4 @@
-"""Four seconds of computation, and what another agent of the same node notices of them."""
+"""How four seconds of computation affect another agent on the same node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SECONDS = 4.0
 
 
 async def pinged(ground: Ground, *, how: str) -> Measures:
-    """One node that computes, and one that pings it. Fails if `Context.work` lets a node be suspected."""
+    """Ping a node while it computes. Fail if the node is suspected although it uses `Context.work`."""
     common = {"url": ground.url, "realm": ground.fresh("computing")}
     seconds = ground.count(100, 25) / 100 * SECONDS
     measured = await answered(f"{OURS}:host", {**common, "how": how}, f"{OURS}:ping", {**common, "seconds": seconds})
@@ -23,11 +23,12 @@ async def pinged(ground: Ground, *, how: str) -> Measures:
 
 FIGURE = Figure(
     name="computing",
-    title="Four seconds of computation beside another agent",
+    title="Four seconds of computation on a node with another agent",
     method=(
-        "One node hosts an agent that computes in pure Python for 4 s, and one that answers pings of another process, "
-        "one after the other with 5 ms between them. The longest ping of 4 s in which the node is idle is subtracted. "
-        "Both nodes host a `Membership`; a suspicion is a failure of the figure. The reference computes in the handler."
+        "One node hosts two agents. The first computes in pure Python for 4 s. The second answers pings from another "
+        "process, which sends them one at a time, 5 ms apart. The longest ping during 4 s of idle time is subtracted. "
+        "Both nodes host a `Membership`, and the figure fails if the computing node is suspected. The baseline "
+        "computes directly in the handler."
     ),
     sides=(
         Side("in a thread", partial(pinged, how="thread")),
@@ -36,7 +37,7 @@ FIGURE = Figure(
     ),
     comparisons=(
         Comparison(
-            title="longest ping above that of an idle node, thread",
+            title="increase of the longest ping, computing in a thread",
             measure="above_ms",
             unit="ms",
             ours="in a thread",
@@ -44,7 +45,7 @@ FIGURE = Figure(
             bar=50.0,
         ),
         Comparison(
-            title="longest ping above that of an idle node, process",
+            title="increase of the longest ping, computing in a process",
             measure="above_ms",
             unit="ms",
             ours="in a process",
@@ -52,7 +53,7 @@ FIGURE = Figure(
             bar=50.0,
         ),
         Comparison(
-            title="longest ping, thread to handler",
+            title="longest ping, in a thread against in the handler",
             measure="longest_ms",
             unit="ms",
             ours="in a thread",

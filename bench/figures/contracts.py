@@ -1,4 +1,4 @@
-"""Jobs delegated a second, against the same exchange on raw nats-py."""
+"""Delegated jobs per second, against the same exchange on raw nats-py."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ SIDE = "bench.sides.contracts"
 
 
 async def ours(ground: Ground, *, width: int, full: int, apart: bool) -> Measures:
-    """agentbus: `delegate`, to agents with a policy in another process."""
+    """Measure `delegate` with bidding agents in another process."""
     common = {"url": ground.url, "realm": ground.fresh("deal")}
     asking = {"count": ground.count(full, 100), "width": width}
     return await answered(f"{SIDE}:bid", {**common, "apart": apart}, f"{SIDE}:delegate", {**common, **asking})
 
 
 async def raw(ground: Ground, *, width: int, full: int, apart: bool) -> Measures:
-    """nats-py: the same messages in the same order."""
+    """Measure nats-py with the same messages in the same order."""
     common = {"url": ground.url, "realm": ground.fresh("raw-deal")}
     asking = {"count": ground.count(full, 100), "width": width}
     return await answered(f"{SIDE}:raw_bid", {**common, "apart": apart}, f"{SIDE}:raw_delegate", {**common, **asking})
@@ -41,13 +41,15 @@ _PAIRS = [
 
 FIGURE = Figure(
     name="contracts",
-    title="Jobs delegated, 8 bidders and one buyer, against raw nats-py",
+    title="Delegated jobs, 8 bidders and one buyer, against raw nats-py",
     method=(
-        "A job is a call, 8 bids, an award, a result and 7 rejections, 18 publishes, with replies awaited: by one "
-        "buyer in a process, 8 bidders in another, on one connection or on one each. One at a time the rate is that of "
-        "the median job. In nats-py the bodies are a few bytes of text; ours are typed, logged at level info, checked, "
-        "noted for `agentbus why`, and each has its deadline. Ours takes fewer publishes: one rejection for all, and "
-        "the bids of one node in one frame. Of 64 at once ours share frames."
+        "A job consists of a call for bids, 8 bids, an award, a result and 7 rejections, which makes 18 publishes. "
+        "Replies are awaited. The buyer runs in one process and the 8 bidders in another, where they share one "
+        "connection or have one each. When jobs run one at a time, the rate is computed from the median job duration. "
+        "With nats-py, the bodies are a few bytes of text. With agentbus, messages are typed, logged at level info, "
+        "validated and recorded for `agentbus why`, and each has a deadline. agentbus needs fewer publishes, because "
+        "it sends one rejection to all bidders and puts the bids of one node into one frame. With 64 jobs at once, "
+        "agentbus also shares frames between jobs."
     ),
     sides=tuple(side for sides, _ in _PAIRS for side in sides),
     comparisons=tuple(comparison for _, comparison in _PAIRS),

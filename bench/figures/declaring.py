@@ -1,4 +1,4 @@
-"""The time of declaring a message in Python, against describing the same message to protobuf by hand."""
+"""The time to declare a message in Python, against building its protobuf descriptor by hand."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _numbers = count()
 
 
 def declare(number: int) -> type[Message]:
-    """A message of six fields as a class, in a package of its own."""
+    """Declare a message with six fields as a class, in a new package."""
 
     class Reading(Message, package=f"bench.declared{number}"):
         room: str
@@ -31,7 +31,7 @@ def declare(number: int) -> type[Message]:
 
 
 def describe(number: int) -> None:
-    """The same message, by protobuf's own interface."""
+    """Build the same message with protobuf's descriptor API."""
     kinds, package = FieldDescriptorProto, f"bench.described{number}"
     file = FileDescriptorProto(name=f"{package}.proto", package=package, syntax="proto3")
     file.dependency.append("google/protobuf/timestamp.proto")
@@ -63,23 +63,26 @@ def timed(ground: Ground, declares: bool) -> Measures:
 
 
 async def ours(ground: Ground) -> Measures:
-    """A class statement."""
+    """Time the class statement."""
     return timed(ground, True)
 
 
 async def protobuf(ground: Ground) -> Measures:
-    """A description by hand."""
+    """Time the handwritten descriptor."""
     return timed(ground, False)
 
 
 FIGURE = Figure(
     name="declaring",
-    title="Time of declaring a message, against describing it to protobuf by hand",
-    method="A message of six fields in one process, 500 times each in turn; the median of one.",
+    title="Time to declare a message, against building its protobuf descriptor by hand",
+    method=(
+        "The sides take turns in one process. Each declares a message with six fields 500 times. The result is the "
+        "median time of one declaration."
+    ),
     sides=(Side("agentbus", ours), Side("protobuf", protobuf)),
     comparisons=(
         Comparison(
-            title="declare a message of six fields",
+            title="declare a message with six fields",
             measure="took_us",
             unit="us",
             ours="agentbus",

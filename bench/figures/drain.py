@@ -17,7 +17,7 @@ LOADED_S = 1.0
 
 
 async def ours(ground: Ground) -> Measures:
-    """An agent with events and requests to handle, and a process that presses it."""
+    """Send SIGTERM to an agent's process while another process sends it events and requests."""
     common = {"url": ground.url, "realm": ground.fresh("drain")}
     async with (
         child(f"{OURS}:serve_until_terminated", common) as served,
@@ -43,14 +43,14 @@ FIGURE = Figure(
     name="drain",
     title="Draining on SIGTERM, under load",
     method=(
-        "2,000 events a second of 1 ms each and 64 requests at once of 1 ms each, for 1 s; then SIGTERM. From the "
-        "signal to the end of the process. A request that ends in DeadlineExceeded, neither answered nor refused, "
-        "counts as lost."
+        "For 1 s, an agent receives 2,000 events per second and 64 concurrent requests, each of which takes 1 ms to "
+        "handle. The process then receives SIGTERM. The time is measured from the signal until the process exits. A "
+        "request counts as lost if it ends in DeadlineExceeded, because it was neither answered nor refused."
     ),
     sides=(Side("agentbus", ours),),
     comparisons=(
         Comparison(
-            title="from SIGTERM to the end of the process",
+            title="time from SIGTERM until the process exits",
             measure="took_s",
             unit="s",
             ours="agentbus",

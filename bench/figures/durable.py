@@ -33,10 +33,11 @@ FIGURE = Figure(
     name="durable",
     title="Durable events, 64 in flight, against raw nats-py with JetStream",
     method=(
-        f"10,000 events of {SAMPLE_BYTES} bytes by 64 coroutines, each awaiting the stream's acknowledgement, to a "
-        "stream in files; another process handles and acknowledges each, ours in an @on coroutine, raw with "
-        "`fetch(64)` and `ack`. From the first publish to the last event handled; what the stream then takes for "
-        "unsettled counts as lost. The publisher's processor time counts from the first publish to its end."
+        f"64 coroutines publish 10,000 events of {SAMPLE_BYTES} bytes to a file-backed stream, and wait for the stream "
+        "to acknowledge each event. Another process handles and acknowledges each event. agentbus uses an @on "
+        "coroutine, and nats-py uses `fetch(64)` and `ack`. The time is measured from the first publish until the "
+        "last event is handled. Events that the stream then reports as undelivered or unacknowledged count as lost. "
+        "The publisher's CPU time is measured from the first publish until the publisher finishes."
     ),
     sides=(Side("agentbus", ours), Side("nats-py", raw)),
     comparisons=(
@@ -56,7 +57,7 @@ FIGURE = Figure(
             theirs="nats-py",
         ),
         Comparison(
-            title="processor time of the publisher for a durable event",
+            title="publisher's CPU time per durable event",
             measure="publish_us",
             unit="us",
             ours="agentbus",

@@ -13,14 +13,14 @@ RAW = "bench.sides.raw_nats"
 
 
 async def ours(ground: Ground, built: bool = False) -> Measures:
-    """agentbus. `built`: the message is made anew for each event."""
+    """Measure agentbus. With `built`, a new message is built for each event."""
     realm, count = ground.fresh("events"), ground.count(300_000, 20_000)
     common = {"url": ground.url, "realm": realm, "count": count}
     return await delivered(f"{OURS}:hear_events", common, f"{OURS}:publish_events", {**common, "built": built})
 
 
 async def raw(ground: Ground) -> Measures:
-    """nats-py."""
+    """Measure nats-py."""
     common = {"url": ground.url, "subject": ground.fresh("raw-events"), "count": ground.count(300_000, 20_000)}
     return await delivered(f"{RAW}:hear_events", common, f"{RAW}:publish_events", {**common, "size": SAMPLE_BYTES})
 
@@ -29,11 +29,13 @@ FIGURE = Figure(
     name="events",
     title="Events delivered to an @on coroutine, against raw nats-py",
     method=(
-        f"300,000 protobuf messages of {SAMPLE_BYTES} bytes, `await node.publish(message)` in a loop, one publisher "
-        "and one subscriber process; raw: `await nc.publish(subject, payload)` of as many ready bytes to a coroutine "
-        "callback. The message is made once on both sides, ours serialized for each event; 'made anew' makes ours for "
-        "each event too. From the first publish to the last handler call; all are counted. A subscriber may "
-        "hold 524,288 waiting messages on both sides: nats-py's default, and ours set to it (it is 65,536)."
+        f"One process calls `await node.publish(message)` in a loop for 300,000 protobuf messages of {SAMPLE_BYTES} "
+        "bytes, and another process subscribes. nats-py sends prepared payloads of the same size to a coroutine "
+        "callback with `await nc.publish(subject, payload)`. Both sides build the message once, and agentbus "
+        "serializes it for each event. In the row 'new message for each event', agentbus also builds the message each "
+        "time. The time is measured from the first publish to the last handler call, and every event is counted. On "
+        "both sides, a subscriber may hold 524,288 pending messages. This is the default of nats-py, and agentbus is "
+        "raised to it from its default of 65,536."
     ),
     sides=(Side("agentbus", ours), Side("nats-py", raw), Side("agentbus, made anew", partial(ours, built=True))),
     comparisons=(
@@ -46,7 +48,7 @@ FIGURE = Figure(
             bar=3.5,
         ),
         Comparison(
-            title="events delivered, each message made anew",
+            title="events delivered, new message for each event",
             measure="rate",
             unit="events/s",
             ours="agentbus, made anew",

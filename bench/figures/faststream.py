@@ -10,7 +10,7 @@ PEER = "bench.sides.faststream_side"
 
 
 async def faststream(ground: Ground) -> Measures:
-    """FastStream."""
+    """Measure FastStream."""
     python = ground.peers("faststream")
     common = {"url": ground.url, "subject": ground.fresh("faststream"), "count": ground.count(10_000, 1_000)}
     return await delivered(f"{PEER}:hear_events", common, f"{PEER}:publish_events", common, python)
@@ -20,8 +20,8 @@ FIGURE = Figure(
     name="faststream",
     title="Events delivered to an @on coroutine, against FastStream with pydantic models",
     method=(
-        "As 'events'; FastStream publishes one pydantic model of the same fields 10,000 times to a subscriber that "
-        "takes the model, its logger off."
+        "The method is the same as for 'events'. FastStream publishes one pydantic model with the same fields 10,000 "
+        "times to a subscriber that accepts the model. FastStream's logger is disabled."
     ),
     sides=(Side("agentbus", ours), Side("faststream", faststream)),
     comparisons=(

@@ -1,4 +1,4 @@
-"""How the work of a node grows with its agents, and that of a bucket with its keys, each at three sizes."""
+"""How a node scales with its number of agents, and a bucket with its number of keys, each at three sizes."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ OURS = "bench.sides.growing"
 AGENTS = (100, 1_000, 10_000)
 KEYS = (1_000, 10_000, 100_000)
 QUICK = 50
-"""What the sizes are divided by in a smoke test."""
+"""The divisor of the sizes in a smoke test."""
 SECONDS = 5.0
 DEADLINE_S = 300.0
 TURN_MS = 20.0
-"""The longest time that a node's other work may be held up."""
+"""The longest time for which a node's event loop may be blocked."""
 
 
 async def at_rest(ground: Ground, *, agents: int, beside: str) -> Measures:
-    """Idle agents beside an agent that watches, and an empty loop in another process."""
+    """Measure idle agents with a monitoring service. An empty event loop in another process is the baseline."""
     agents = ground.count(agents, agents // QUICK)
     seconds = ground.count(100, 20) / 100 * SECONDS
     options = {"url": ground.url, "realm": ground.fresh("growth"), "agents": agents, "beside": beside}
@@ -38,7 +38,7 @@ async def at_rest(ground: Ground, *, agents: int, beside: str) -> Measures:
 
 
 async def asked(ground: Ground, *, agents: int) -> Measures:
-    """``agentbus ps`` of one node, in a process of its own."""
+    """Measure a node while ``agentbus ps`` queries it from another process."""
     agents = ground.count(agents, agents // QUICK)
     realm = ground.fresh("growth")
     async with (
@@ -63,19 +63,19 @@ async def in_memory(ground: Ground, *, keys: int) -> Measures:
 
 
 async def _shown(url: str, realm: str) -> tuple[int, str]:
-    """How many agents ``ps`` shows, and what it says beside."""
+    """Return the number of agents that ``ps`` lists, and its standard error output."""
     words = ("-m", "agentbus", "ps", "--json", "--url", url, "--realm", realm)
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, *words), stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE, cwd=ROOT
     )
     out, errors = await process.communicate()
     if process.returncode:
-        raise ChildFailed(f"agentbus ps ended with status {process.returncode}: {errors.decode()}")
+        raise ChildFailed(f"agentbus ps exited with status {process.returncode}: {errors.decode()}")
     return sum("name" in json.loads(line) for line in out.splitlines()), errors.decode()
 
 
 async def _measured(node: Child, loop: Child) -> Measures:
-    """What a node has measured, above what the empty loop did: its share of a core, and its longest stall."""
+    """Return the node's measurements, with the empty loop's CPU usage and longest stall subtracted."""
     measured = await node.expect("measured")
     loop.tell(stop=True)
     idle = await loop.expect("done")
@@ -88,7 +88,7 @@ async def _measured(node: Child, loop: Child) -> Measures:
 
 def _held_up(size: int) -> Comparison:
     return Comparison(
-        title=f"{size:,} agents: longest turn of the event loop, processor time",
+        title=f"{size:,} agents: longest loop iteration, CPU time",
         measure="turn_ms",
         unit="ms",
         ours=f"{size:,}",
@@ -102,9 +102,10 @@ def _beside(what: str, bars: tuple[float, ...]) -> Figure:
         name=f"idle-{what}",
         title=f"Idle agents on a node with {what.capitalize()}",
         method=(
-            "5 s at rest, 3 s after the start, on a nats-server. The share of a core is that of the process, less that "
-            "of an empty event loop in another process at the same time. The longest turn is the most processor time "
-            "that the thread used between two looks at the clock, 2 ms apart."
+            "The node connects to a nats-server and is measured for 5 s while idle, starting 3 s after start-up. The "
+            "CPU usage of an empty event loop, which runs in another process at the same time, is subtracted from the "
+            "CPU usage of the node's process. The longest loop iteration is the most CPU time that the thread used "
+            "between two clock readings 2 ms apart."
         ),
         sides=tuple(Side(f"{size:,}", partial(at_rest, agents=size, beside=what)) for size in AGENTS),
         comparisons=tuple(
@@ -112,7 +113,7 @@ def _beside(what: str, bars: tuple[float, ...]) -> Figure:
             for size, bar in zip(AGENTS, bars, strict=True)
             for comparison in (
                 Comparison(
-                    title=f"{size:,} agents: share of a core",
+                    title=f"{size:,} agents: usage of one CPU core",
                     measure="core_percent",
                     unit="%",
                     ours=f"{size:,}",
@@ -130,7 +131,7 @@ def _grown(title: str, measure: str) -> tuple[Comparison, ...]:
     smallest = f"{KEYS[0]:,}"
     return tuple(
         Comparison(
-            title=f"{title}, {size:,} keys to {smallest}",
+            title=f"{title}, {size:,} keys against {smallest}",
             measure=measure,
             unit="us",
             ours=f"{size:,}",
@@ -147,10 +148,11 @@ FIGURES = (
     _beside("membership", (2.0, 2.0, 10.0)),
     Figure(
         name="ps",
-        title="agentbus ps of a node with many agents",
+        title="agentbus ps on a node with many agents",
         method=(
-            "The command runs once in a process of its own. An agent that it neither shows nor calls missing counts as "
-            "lost. The longest turn is that of the node, as for idle agents."
+            "The command runs once in a separate process. An agent counts as lost if the command neither lists it nor "
+            "reports it as missing. The longest loop iteration is measured on the node, in the same way as for idle "
+            "agents."
         ),
         sides=tuple(Side(f"{size:,}", partial(asked, agents=size)) for size in AGENTS),
         comparisons=tuple(_held_up(size) for size in AGENTS),
@@ -160,11 +162,11 @@ FIGURES = (
         name="keys",
         title="A bucket on memory:// with many keys",
         method=(
-            "Processor time of a put beside a watch of another key, mean of 200, and of `Bucket.keys()`, divided by "
-            "the number of keys. The smallest bucket is the reference."
+            "The first measure is the mean CPU time of 200 puts while another key is watched. The second is the CPU "
+            "time of `Bucket.keys()`, divided by the number of keys. The smallest bucket is the baseline."
         ),
         sides=tuple(Side(f"{size:,}", partial(in_memory, keys=size)) for size in KEYS),
-        comparisons=(*_grown("a put beside a watch", "put_us"), *_grown("listing, for each key", "list_us")),
+        comparisons=(*_grown("put while another key is watched", "put_us"), *_grown("listing time per key", "list_us")),
         rounds=3,
     ),
 )

@@ -14,14 +14,14 @@ WIDTH = 64
 
 
 async def ours(ground: Ground, *, width: int) -> Measures:
-    """agentbus: a node that asks its own agent over ``memory://``."""
+    """Measure a node that sends requests to its own agent over ``memory://``."""
     count = ground.count(50_000 if width > 1 else 20_480, 1_000)
     options = {"url": "memory://", "realm": "bench", "count": count, "width": width, "size": REQUEST_BYTES}
     return await alone("bench.sides.ours:ask", {**options, "to": "echo", "alone": True})
 
 
 async def pykka(ground: Ground, *, width: int, futures: bool = False) -> Measures:
-    """Pykka: `ask` to a ThreadingActor; `futures`: ``ask(block=False)`` by one thread."""
+    """Measure Pykka's `ask` to a ThreadingActor. With `futures`, one thread calls ``ask(block=False)``."""
     options = {"count": ground.count(20_480, 1_024), "width": width, "futures": futures}
     return await alone("bench.sides.pykka_side:ask", options, ground.peers("pykka"))
 
@@ -33,7 +33,7 @@ async def autogen(ground: Ground) -> Measures:
 
 
 async def crowded(ground: Ground, run: Callable[[Ground], Awaitable[Measures]]) -> Measures:
-    """A side beside a process that keeps one core busy."""
+    """Run a side while another process keeps one CPU core busy."""
     async with child("bench.sides.spinning:spin", {}, deadline_s=DEADLINE_S) as spinner:
         await spinner.expect("ready")
         measures = await run(ground)
@@ -48,10 +48,11 @@ FIGURE = Figure(
     name="inprocess",
     title="Requests within one process, against Pykka and AutoGen",
     method=(
-        "A number and 26 bytes, answered with the same. Ours serializes both messages; Pykka and AutoGen "
-        "hand objects over. 64 at once: ours and AutoGen's by 64 coroutines on uvloop, Pykka's by 64 threads that "
-        "`ask`; also told is Pykka's by one thread with 64 futures of `ask(block=False)`, which saves it the "
-        "switching. 'Beside a busy core': another process computes without a pause."
+        "Each request and each reply holds a number and 26 bytes. agentbus serializes both messages, while Pykka and "
+        "AutoGen pass objects. For 64 requests at once, agentbus and AutoGen use 64 coroutines on uvloop, and Pykka "
+        "uses 64 threads that call `ask`. Pykka is also measured with one thread that holds 64 futures from "
+        "`ask(block=False)`, which avoids the thread switches. In the row 'with a busy CPU core', another process "
+        "computes continuously."
     ),
     sides=(
         Side("agentbus", partial(ours, width=WIDTH)),
@@ -72,7 +73,7 @@ FIGURE = Figure(
             theirs="pykka",
         ),
         Comparison(
-            title="64 at once, against Pykka's futures of one thread",
+            title="64 at once, against Pykka with futures in one thread",
             measure="rate",
             unit="requests/s",
             ours="agentbus",
@@ -95,14 +96,14 @@ FIGURE = Figure(
             theirs="pykka, one",
         ),
         Comparison(
-            title="one at a time, beside a busy core",
+            title="one at a time, with a busy CPU core",
             measure="rate",
             unit="requests/s",
             ours="agentbus, one, crowded",
             theirs="pykka, one, crowded",
         ),
         Comparison(
-            title="one at a time, processor time",
+            title="one at a time, CPU time",
             measure="cpu_us",
             unit="us",
             ours="agentbus, one",

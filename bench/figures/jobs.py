@@ -1,4 +1,4 @@
-"""A burst of jobs to a queue group, against the ideal."""
+"""A burst of jobs to a queue group, against the ideal time."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from ..processes import ChildFailed, child
 
 OURS = "bench.sides.ours"
 AGENTS = 4
-"""In each of two processes."""
+"""The number of workers in each of the two processes."""
 JOB_S = 0.01
 PATIENCE_S = 20.0
 
 
 async def ours(ground: Ground) -> Measures:
-    """Two processes of four workers each, and one that publishes."""
+    """Run two processes with four workers each, and a third process that publishes the jobs."""
     count = ground.count(800, 80)
     common = {"url": ground.url, "realm": ground.fresh("jobs")}
     async with (
@@ -41,7 +41,7 @@ async def ours(ground: Ground) -> Measures:
             worker.tell(stop=True)
             await worker.expect("done")
     if done > count:
-        raise ChildFailed(f"{done} jobs were done where {count} were published")
+        raise ChildFailed(f"{done} jobs were done, but only {count} were published")
     ideal = count * JOB_S / (2 * AGENTS)
     return {"took_s": last - began, "to_ideal": (last - began) / ideal}
 
@@ -50,13 +50,14 @@ FIGURE = Figure(
     name="jobs",
     title="A burst of 800 jobs of 10 ms to a queue group of 8",
     method=(
-        "Four workers in each of two processes; published in one go with spread=True. From the first publish to the "
-        "end of the last job, as a multiple of 800 * 10 ms / 8."
+        "Two processes host four workers each. The jobs are published in one burst with spread=True. The time is "
+        "measured from the first publish to the end of the last job, and is reported as a multiple of the ideal time, "
+        "800 * 10 ms / 8."
     ),
     sides=(Side("agentbus", ours),),
     comparisons=(
         Comparison(
-            title="burst of 800 jobs, time to the ideal",
+            title="burst of 800 jobs, time relative to the ideal",
             measure="to_ideal",
             unit="x ideal",
             ours="agentbus",

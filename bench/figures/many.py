@@ -7,13 +7,13 @@ from ..pairs import alone
 
 
 async def ours(ground: Ground) -> Measures:
-    """agentbus: agents of one `@on` and one `@rpc`."""
+    """Start agents that each have one `@on` and one `@rpc` handler."""
     options = {"url": ground.url, "realm": ground.fresh("many"), "count": ground.count(10_000, 500)}
     return await alone("bench.sides.ours:host_many", options)
 
 
 async def raw(ground: Ground) -> Measures:
-    """nats-py: one subscription with a callback each."""
+    """Create nats-py subscriptions that each have a callback."""
     options = {"url": ground.url, "count": ground.count(10_000, 500)}
     return await alone("bench.sides.raw_nats:subscribe_many", options)
 
@@ -22,13 +22,14 @@ FIGURE = Figure(
     name="many",
     title="10,000 agents on one node, against 10,000 raw subscriptions",
     method=(
-        "A fresh process each. Start-up: from before connecting until the server has seen all subscriptions. Memory: "
-        "growth of the resident set after a full collection, divided by 10,000. An agent has one @on and one @rpc."
+        "Each run uses a new process. Start-up is measured from before connecting until the server has received all "
+        "subscriptions. Memory is the growth of the resident set after a full garbage collection, divided by 10,000. "
+        "Each agent has one @on and one @rpc handler."
     ),
     sides=(Side("agentbus", ours), Side("nats-py", raw)),
     comparisons=(
         Comparison(
-            title="start-up of 10,000",
+            title="start-up time of 10,000 agents",
             measure="took_s",
             unit="s",
             ours="agentbus",
@@ -38,7 +39,7 @@ FIGURE = Figure(
             hoped=2.0,
         ),
         Comparison(
-            title="memory an agent",
+            title="memory per agent",
             measure="each_kib",
             unit="KiB",
             ours="agentbus",
@@ -46,7 +47,7 @@ FIGURE = Figure(
             bar=6.0,
         ),
         Comparison(
-            title="memory an agent to a raw subscription",
+            title="memory per agent, against a raw subscription",
             measure="each_kib",
             unit="KiB",
             ours="agentbus",

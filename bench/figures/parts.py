@@ -1,4 +1,4 @@
-"""Answers in parts: how fast, how soon, how many at once; and what happens when one of the two sides has gone."""
+"""Streaming replies: throughput, latency, concurrency, and what happens when the reader or the writer goes away."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ RAW = "bench.sides.raw_nats"
 COUNT = 300_000
 ANSWERS = 1_000
 SECONDS = 6.0
-"""How long each of many answers takes."""
+"""The duration of each of the concurrent replies."""
 LEAVES = 20
 READ = 200
-"""Parts that are read before the reader leaves."""
+"""The number of chunks that the reader reads before it leaves."""
 KILLS = 6
 SUSTAINED = 0.995 * ANSWERS / EVERY_S
-"""Parts a second that are as many as were due: up to one in 200 may fall on the other side of the edges."""
+"""The chunk rate that counts as keeping up. Up to one chunk in 200 may fall outside the measured interval."""
 
 
 async def _read(ground: Ground, how: str, **options: float) -> Measures:
@@ -36,23 +36,23 @@ async def _read(ground: Ground, how: str, **options: float) -> Measures:
 
 
 async def ours(ground: Ground) -> Measures:
-    """One answer of agentbus."""
+    """Read one streaming reply from an agent."""
     return await _read(ground, "read_parts", count=ground.count(COUNT, 10_000))
 
 
 async def raw(ground: Ground) -> Measures:
-    """nats-py publishing as many payloads one by one."""
+    """Publish the same number of payloads one by one with nats-py."""
     common = {"url": ground.url, "subject": ground.fresh("raw-parts"), "count": ground.count(COUNT, 10_000)}
     return await delivered(f"{RAW}:hear_numbers", common, f"{RAW}:publish_numbers", {**common, "size": PART_BYTES})
 
 
 async def first(ground: Ground) -> Measures:
-    """First parts and whole answers in turn."""
+    """Alternate between timing the first chunk of a streaming reply and timing an ordinary reply."""
     return await _read(ground, "read_first_parts", count=ground.count(3_000, 100))
 
 
 async def many(ground: Ground) -> Measures:
-    """Many answers at once, and the part of a core that each process needs for them."""
+    """Read many streaming replies at once, and measure the CPU usage of both processes."""
     seconds = ground.count(100, 15) / 100 * SECONDS
     measured = await _read(ground, "read_many", answers=ground.count(ANSWERS, 50), seconds=seconds)
     cores = {f"{who}_cores": measured[f"{who}_cpu_s"] / seconds for who in ("writer", "reader")}
@@ -60,7 +60,7 @@ async def many(ground: Ground) -> Measures:
 
 
 async def left(ground: Ground, pause_s: float) -> Measures:
-    """A reader that leaves, an agent that passes on the answer of another, and that other, in three processes."""
+    """Measure how soon a source agent and a relaying agent stop after the reader leaves. Each has its own process."""
     common = {"url": ground.url, "realm": ground.fresh("left")}
     options = {**common, "pause_s": pause_s}
     after: list[int] = []
@@ -99,7 +99,7 @@ async def left(ground: Ground, pause_s: float) -> Measures:
 
 
 async def killed(ground: Ground, membership: bool) -> Measures:
-    """Some answering processes, killed one after the other at random moments, and a reader of them all."""
+    """Kill the responding processes one by one at random times, and measure how soon their reader gets an error."""
     common = {"url": ground.url, "realm": ground.fresh("killed"), "membership": membership}
     names = [f"metronome-{place}" for place in range(ground.count(KILLS, 1))]
     moments = Random(ground.url)
@@ -119,7 +119,9 @@ async def killed(ground: Ground, membership: bool) -> Measures:
             os.kill(speaker.pid, signal.SIGKILL)
             reported = await reader.expect("reported")
             if reported["name"] != name:
-                raise RuntimeError(f"{reported['name']} lives and was reported: {reported['why']}")
+                raise RuntimeError(
+                    f"{reported['name']} is still running, but was reported as failed: {reported['why']}"
+                )
             took.append(float(reported["at_s"]) - at)
         await reader.expect("done")
     return {"median_s": median(took), "longest_s": max(took)}
@@ -128,19 +130,20 @@ async def killed(ground: Ground, membership: bool) -> Measures:
 FIGURES = (
     Figure(
         name="parts",
-        title="Parts of one answer, against raw nats-py",
+        title="Chunks of one streaming reply, against raw nats-py",
         method=(
-            f"One answer of {COUNT:,} parts of {PART_BYTES} bytes, each made anew, from an agent in another process; "
-            "from the request to the last part in `async for`. Raw: `await nc.publish(subject, payload)` of numbered "
-            "payloads of the same size to a coroutine callback in another process, from the first publish to the last "
-            "call. Both readers check the order of all."
+            f"An agent in another process streams one reply with {COUNT:,} chunks of {PART_BYTES} bytes, and builds a "
+            "new message for each chunk. The time is measured from the request to the last chunk in `async for`. "
+            "nats-py sends numbered payloads of the same size with `await nc.publish(subject, payload)` to a "
+            "coroutine callback in another process, and is timed from the first publish to the last callback. Both "
+            "readers check the order of all messages."
         ),
         sides=(Side("agentbus", ours), Side("nats-py", raw)),
         comparisons=(
             Comparison(
-                title="parts of one answer",
+                title="chunks of one streaming reply",
                 measure="rate",
-                unit="parts/s",
+                unit="chunks/s",
                 ours="agentbus",
                 theirs="nats-py",
                 bar=1.0,
@@ -149,15 +152,16 @@ FIGURES = (
     ),
     Figure(
         name="first-part",
-        title="The first part of an answer, against a whole answer",
+        title="The first chunk of a streaming reply, against an ordinary reply",
         method=(
-            "3,000 requests for a whole answer of 32 bytes and 3,000 for two parts, in turn, to one agent in another "
-            "process. The median time to the first part, divided by that to the whole answer."
+            "The caller alternates between 3,000 requests for an ordinary reply of 32 bytes and 3,000 requests for a "
+            "streaming reply of two chunks. All requests go to one agent in another process. The result is the median "
+            "time to the first chunk, divided by the median time to the ordinary reply."
         ),
         sides=(Side("agentbus", first),),
         comparisons=(
             Comparison(
-                title="from the request to the first part",
+                title="time from the request to the first chunk",
                 measure="to_whole",
                 unit="x one request",
                 ours="agentbus",
@@ -169,13 +173,13 @@ FIGURES = (
     ),
     Figure(
         name="left",
-        title="A reader leaves an answer that passes through two agents",
+        title="A reader leaves a streaming reply that passes through two agents",
         method=(
-            f"The reader, an agent that passes on the parts of another's answer, and that other agent are in three "
-            f"processes. The reader leaves after {READ} parts, {LEAVES} times. Counted are the parts that both "
-            "generators made after that moment, in the median; and the time until both had ended, as a multiple of the "
-            "p50 of a request to the agent in the middle. One source makes a part each millisecond, the other as many "
-            "as the credit of its reader allows."
+            f"The reader, a relaying agent and the source agent run in three processes. The reader leaves after {READ} "
+            f"chunks, and does so {LEAVES} times. The first measure is the median number of chunks that the two "
+            "generators produce after the reader has left. The second is the time until both generators have ended, "
+            "as a multiple of the p50 of a request to the relaying agent. A paced source produces one chunk per "
+            "millisecond. An unpaced source produces as many chunks as the reader's flow-control credit allows."
         ),
         sides=(
             Side("a part each ms", partial(left, pause_s=0.001)),
@@ -183,29 +187,29 @@ FIGURES = (
         ),
         comparisons=(
             Comparison(
-                title="parts made after the reader left, one each ms",
+                title="chunks produced after the reader left, paced source",
                 measure="after",
-                unit="parts",
+                unit="chunks",
                 ours="a part each ms",
                 better="less",
-                bar=2.0,  # one that is in progress in each of the two generators
+                bar=2.0,  # Each of the two generators may have one chunk in progress.
             ),
             Comparison(
-                title="until both generators have ended",
+                title="time until both generators have ended, paced source",
                 measure="trips",
                 unit="x one request",
                 ours="a part each ms",
                 better="less",
             ),
             Comparison(
-                title="parts made after the reader left, made without a pause",
+                title="chunks produced after the reader left, unpaced source",
                 measure="after",
-                unit="parts",
+                unit="chunks",
                 ours="without a pause",
                 better="less",
             ),
             Comparison(
-                title="until both of these have ended",
+                title="time until both generators have ended, unpaced source",
                 measure="trips",
                 unit="x one request",
                 ours="without a pause",
@@ -216,10 +220,11 @@ FIGURES = (
     ),
     Figure(
         name="killed",
-        title="The process that answers is killed",
+        title="The responding process is killed",
         method=(
-            f"{KILLS} processes answer one reader with a part every 50 ms each. They are killed by SIGKILL, one after "
-            "the other at random moments; from the signal to the error in the reader's `async for`."
+            f"{KILLS} processes each stream one chunk every 50 ms to the same reader. They are killed with SIGKILL, "
+            "one by one at random times. The time is measured from the signal to the error in the reader's `async "
+            "for`."
         ),
         sides=(
             Side("agentbus", partial(killed, membership=False)),
@@ -227,7 +232,7 @@ FIGURES = (
         ),
         comparisons=(
             Comparison(
-                title="until a killed process is reported, the longest",
+                title="time until a killed process is reported, maximum",
                 measure="longest_s",
                 unit="s",
                 ours="agentbus",
@@ -235,7 +240,7 @@ FIGURES = (
                 bar=3.2,
             ),
             Comparison(
-                title="with Membership(local()), the longest",
+                title="with Membership(local()), maximum",
                 measure="longest_s",
                 unit="s",
                 ours="with Membership(local())",
@@ -255,24 +260,25 @@ FIGURES = (
     ),
     Figure(
         name="answers",
-        title="1,000 answers at once",
+        title="1,000 streaming replies at once",
         method=(
-            f"One agent gives {ANSWERS:,} answers at once, each with one part every 50 ms for {SECONDS:g} s, to one "
-            "reader in another process. The rate and the latencies are caused by the middle two thirds. The time in a "
-            "part is when it was due by the writer's schedule, so a writer that falls behind does not hide it; 'from "
-            "its making' counts from the moment at which it was made. The processor time is that of a whole process."
+            f"One agent streams {ANSWERS:,} replies at once to one reader in another process. Each reply has one chunk "
+            f"every 50 ms for {SECONDS:g} s. The rate and the latencies are measured over the middle two thirds of the "
+            "run. Each chunk carries the time at which it was due in the writer's schedule, so 'since it was due' "
+            "includes the delay of a writer that falls behind. 'Since it was produced' counts from the time at which "
+            "the writer built the chunk. CPU time is measured for the whole process."
         ),
         sides=(Side("agentbus", many),),
         comparisons=(
             Comparison(
-                title="1,000 answers at once, parts",
+                title="1,000 streaming replies at once, chunk rate",
                 measure="rate",
-                unit="parts/s",
+                unit="chunks/s",
                 ours="agentbus",
                 bar=SUSTAINED,
             ),
             Comparison(
-                title="a part, p99 from when it was due",
+                title="p99 latency of a chunk, since it was due",
                 measure="due_p99_ms",
                 unit="ms",
                 ours="agentbus",
@@ -280,7 +286,7 @@ FIGURES = (
                 bar=100.0,
             ),
             Comparison(
-                title="a part, p99 from its making",
+                title="p99 latency of a chunk, since it was produced",
                 measure="sent_p99_ms",
                 unit="ms",
                 ours="agentbus",
@@ -288,14 +294,14 @@ FIGURES = (
                 bar=100.0,
             ),
             Comparison(
-                title="processor time of the writer",
+                title="CPU usage of the writer",
                 measure="writer_cores",
                 unit="cores",
                 ours="agentbus",
                 better="less",
             ),
             Comparison(
-                title="processor time of the reader",
+                title="CPU usage of the reader",
                 measure="reader_cores",
                 unit="cores",
                 ours="agentbus",

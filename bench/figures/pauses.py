@@ -9,12 +9,12 @@ from ..processes import child
 
 AGENTS = (1_000, 10_000, 50_000)
 QUICK = 50
-"""What the sizes are divided by in a smoke test."""
+"""The divisor of the sizes in a smoke test."""
 DEADLINE_S = 300.0
 
 
 async def paused(ground: Ground, *, agents: int, short: bool) -> Measures:
-    """A node in a process of its own."""
+    """Measure the longest pause of a node in a separate process."""
     counts = {"agents": ground.count(agents, agents // QUICK), "turns": ground.count(50, 1)}
     options = {"url": ground.url, "realm": ground.fresh("pauses"), **counts}
     async with child("bench.sides.collecting:pause", {**options, "short": short}, deadline_s=DEADLINE_S) as only:
@@ -23,10 +23,10 @@ async def paused(ground: Ground, *, agents: int, short: bool) -> Measures:
 
 FIGURE = Figure(
     name="pauses",
-    title="Pauses for garbage collection, as in agentbus.run, against Python's own",
+    title="Garbage collection pauses with the settings of agentbus.run, against Python's defaults",
     method=(
-        "10,000 requests, 200 at once, to the agents in turn, then a full collection. Told is the longest collection "
-        "after the start, in processor time of its thread."
+        "The node sends 10,000 requests, 200 at once, to its agents in turn, and then runs a full garbage collection. "
+        "The result is the longest collection after start-up, in CPU time of the collecting thread."
     ),
     sides=tuple(
         Side(f"{size:,} agents{'' if short else ', a Node alone'}", partial(paused, agents=size, short=short))
@@ -46,7 +46,7 @@ FIGURE = Figure(
                 bar=20.0,
             ),
             Comparison(
-                title=f"{size:,} agents: to that of a Node alone",
+                title=f"{size:,} agents: longest pause, against a plain Node",
                 measure="longest_ms",
                 unit="ms",
                 ours=f"{size:,} agents",

@@ -11,8 +11,8 @@ FIGURE = Figure(
     name="requests",
     title="One request at a time, against raw nats-py",
     method=(
-        "5,000 requests of 32 bytes, one after the other, to an agent in another process that answers with as many; "
-        "raw: bytes of the same size. The median of the times of one run."
+        "The caller sends 5,000 requests of 32 bytes, one at a time, to an agent in another process. The replies also "
+        "have 32 bytes. nats-py sends raw bytes of the same size. The result of a run is its median request time."
     ),
     sides=(
         Side("agentbus", partial(asking.ours, width=1, full=5_000, to="echo")),

@@ -14,8 +14,9 @@ FIGURE = Figure(
     name="together",
     title="64 requests at once, against raw nats-py",
     method=(
-        "30,000 requests of 32 bytes by 64 coroutines, each asking again as soon as it is answered, to an agent in "
-        "another process; to a named agent, and to any that answers the type (one frame a request)."
+        "64 coroutines send a total of 30,000 requests of 32 bytes to an agent in another process. Each coroutine "
+        "sends its next request as soon as it has a reply. The requests go either to a named agent, or to any agent "
+        "that handles the message type, which takes one frame per request."
     ),
     sides=(
         Side("agentbus, named", partial(asking.ours, width=WIDTH, full=COUNT, to="echo")),

@@ -41,7 +41,7 @@ FIGURE = Figure(
     sides=(Side("two workers", partial(solved, workers=2)), Side("one worker", partial(solved, workers=1))),
     comparisons=(
         Comparison(
-            title="requests of 5 ms, two workers to one",
+            title="requests of 5 ms, two workers against one",
             measure="rate",
             unit="requests/s",
             ours="two workers",

@@ -1,4 +1,5 @@
-"""What membership and aggregates are worth: the parts of ``python -m bench.membership``.
+"""The membership and aggregation benchmarks that ``python -m bench.membership`` runs.
 
-`figure` says what a figure is; `simulator` runs many machines in virtual time, and one module each measures a figure.
+`figure` defines the types of a figure, and `simulator` runs many state machines in virtual time. `roles` contains the
+child processes, and `table` prints the results. Each of the other modules measures a figure.
 """

@@ -1,4 +1,4 @@
-"""How fast gossip averages: push-pull's variance a cycle, push-sum's rounds."""
+"""How fast gossip averaging converges: the variance reduction per cycle of push-pull, and the rounds of push-sum."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ THEORY = 0.3033
 
 
 def fleet(mode: str, order: str, nodes: int, seed: int) -> Rounds:
-    """Nodes that take part in one epoch; each contributes a number from 0 to 1, from the next round on."""
+    """Create nodes that share one epoch. From the next round on, each contributes a number between 0 and 1."""
     config = AggregationConfig(mode=mode, epochs=100.0)  # type: ignore[arg-type]
     rounds = Rounds(config, seed=seed, order=order)  # type: ignore[arg-type]
     rounds.join(*(f"n{number}" for number in range(nodes)))
@@ -32,7 +32,7 @@ def fleet(mode: str, order: str, nodes: int, seed: int) -> Rounds:
 
 
 def cycle_factor(nodes: int, cycles: int, seed: int) -> float:
-    """What a cycle of push-pull leaves of the variance: the geometric mean of so many."""
+    """Return the fraction of the variance that remains after a push-pull cycle, as a geometric mean over `cycles`."""
     rounds = fleet("push-pull", "sequence", nodes, seed)
 
     def variance() -> float:
@@ -45,7 +45,7 @@ def cycle_factor(nodes: int, cycles: int, seed: int) -> float:
 
 
 def rounds_to(precision: float, nodes: int, seed: int, limit: int = 200) -> int:
-    """Rounds of push-sum until no node's mean is off by more than that share."""
+    """Return the number of push-sum rounds until the relative error of every node's mean is within `precision`."""
     rounds = fleet("push-sum", "together", nodes, seed)
     own = rounds.own()
     true = own[VALUE] / own[SHARE]
@@ -58,7 +58,7 @@ def rounds_to(precision: float, nodes: int, seed: int, limit: int = 200) -> int:
 
 
 def lost_mass(nodes: int, seed: int) -> float:
-    """The largest share of any mass that is missing, or too much, after rounds with a fifth of all packets lost."""
+    """Return the largest relative error of any mass after rounds in which a fifth of the packets are lost."""
     rounds = Rounds(AggregationConfig(epochs=100.0), seed=seed, loss=0.2, duplicate=0.05)
     rounds.join(*(f"n{number}" for number in range(nodes)))
     for number, machine in enumerate(rounds.machines.values()):
@@ -74,45 +74,48 @@ def lost_mass(nodes: int, seed: int) -> float:
 
 
 def run(asked: Asked) -> list[Line]:
-    """Both protocols."""
+    """Measure push-pull and push-sum."""
     trials = asked.count(10, 1)
     nodes = asked.count(NODES, 200)
-    asked.told(f"push-pull among {nodes}")
+    asked.told(f"push-pull with {nodes} nodes")
     factors = [cycle_factor(nodes, 10, asked.seed + trial) for trial in range(trials)]
-    asked.told(f"push-sum among {nodes}")
+    asked.told(f"push-sum with {nodes} nodes")
     taken = [rounds_to(PRECISION, nodes, asked.seed + trial) for trial in range(trials)]
-    asked.told("mass, with loss and leavers")
+    asked.told("mass conservation with packet loss and departing nodes")
     wrong = lost_mass(asked.count(128, 20), asked.seed)
     slack = asked.count(1, 5) * 0.01
     return [
         Line(
-            title=f"push-pull: variance left by a cycle, {nodes} nodes",
+            title=f"push-pull: variance remaining after one cycle, {nodes} nodes",
             value=fmean(factors),
             least=THEORY - slack,
             most=THEORY + slack,
             reference="Jelasity: 1/(2 sqrt(e)) = 0.3033",
         ),
         Line(
-            title=f"push-sum: rounds until all are within {PRECISION:g}, {nodes} nodes, mean",
+            title=f"push-sum: rounds until all nodes are within {PRECISION:g}, {nodes} nodes, mean",
             value=fmean(taken),
             unit="rounds",
             most=28.0,
             reference="26 rounds",
         ),
-        Line(title="push-sum: the most rounds", value=max(taken), unit="rounds", reference=f"{trials} runs"),
+        Line(title="push-sum: rounds, maximum", value=max(taken), unit="rounds", reference=f"{trials} runs"),
         Line(
-            title="mass missing after 20% loss and three leavers",
+            title="mass missing after 20% packet loss and three departures",
             value=wrong,
             most=1e-9,
-            reference="push-sum without a ledger loses 20% a round",
+            reference="push-sum without a ledger loses 20% per round",
         ),
     ]
 
 
 FIGURE = Figure(
     name="averages",
-    title="Gossiped averages",
-    method=f"{NODES} machines in rounds, each holds a number from 0 to 1; push-pull one after the other, shuffled anew "
-    "each cycle (GETPAIR_SEQ), push-sum all at once.",
+    title="Gossip averaging",
+    method=(
+        f"{NODES} state machines run in rounds, and each holds a number between 0 and 1. With push-pull, the nodes act "
+        "one at a time, in an order that is shuffled for each cycle (GETPAIR_SEQ). With push-sum, all nodes act at "
+        "once."
+    ),
     run=run,
 )

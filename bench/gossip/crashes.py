@@ -1,4 +1,4 @@
-"""How long until a crash is known: to the first, and to all."""
+"""How long it takes until the first member, and then every member, has detected a crash."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from .simulator import Fleet
 
 MEMBERS = 128
 APART_S = 1.5
-"""Seconds between two crashes: a few at a time are not known to all yet."""
+"""Seconds between two crashes. At any time, a few crashes are not yet known to every member."""
 DOWN_S = 6.0
-"""Seconds until a crashed member begins another life."""
+"""Seconds until a crashed member restarts."""
 REFERENCES = "memberlist's defaults 10.5 s, Akka 5 s, Orleans 15 s, by formula"
 
 
@@ -30,11 +30,11 @@ class Crash:
 def crash_many(
     config: MembershipConfig, count: int, seed: int, *, members: int = 0, slower: float = 1.0
 ) -> list[Crash]:
-    """Crashes members, one after the other; each begins another life afterwards.
+    """Crash members one by one, and restart each of them later.
 
     Args:
-        members: how many there are; by default `MEMBERS`.
-        slower: how much more time there is between them.
+        members: the number of members, by default `MEMBERS`.
+        slower: the factor by which the time between crashes and the downtime are stretched.
     """
     crashes: list[Crash] = []
     last: dict[str, Crash] = {}
@@ -63,64 +63,69 @@ def crash_many(
 
 
 def firsts(crashes: Sequence[Crash]) -> list[float]:
-    """Seconds from each crash to the first verdict; infinite where there was none."""
+    """Return the seconds from each crash to its first detection, or infinity if the crash was not detected."""
     return [min(crash.known.values(), default=float("inf")) - crash.at for crash in crashes]
 
 
 def followers(crashes: Sequence[Crash]) -> list[float]:
-    """Seconds from the first verdict on a crash to that of each further member."""
+    """Return the seconds from the first detection of a crash to its detection by each further member."""
     return [at - min(crash.known.values()) for crash in crashes for at in sorted(crash.known.values())[1:]]
 
 
 def completed(crashes: Sequence[Crash]) -> list[float]:
-    """Seconds from the first verdict on a crash to the last."""
+    """Return the seconds from the first detection of each crash to its last detection."""
     return [max(crash.known.values()) - min(crash.known.values()) for crash in crashes if crash.known]
 
 
 def run(asked: Asked) -> list[Line]:
-    """Ours, and memberlist's knobs on the same network."""
+    """Measure the `local` preset, and memberlist's default settings on the same network."""
     count = asked.count(2_000, 20)
-    asked.told(f"{count} crashes among {MEMBERS}")
+    asked.told(f"{count} crashes among {MEMBERS} members")
     crashes = crash_many(local(), count, asked.seed)
     ours, after, last = firsts(crashes), followers(crashes), completed(crashes)
-    asked.told("the same with memberlist's default knobs")
+    asked.told("the same with memberlist's default settings")
     theirs = firsts(crash_many(lan(), asked.count(150, 4), asked.seed, slower=5.0))
     missing = sum(MEMBERS - 1 - len(crash.known) for crash in crashes)
     formula = local().expected_detection_s(MEMBERS)
     return [
         Line(title="crashes", value=len(crashes), least=asked.count(2_000, 1)),
-        Line(title="first verdict, median", value=median(ours), unit="s", most=2.0, reference=REFERENCES),
-        Line(title="first verdict, p99.9", value=quantile(ours, 0.999), unit="s", most=4.0),
-        Line(title="first verdict, slowest", value=max(ours), unit="s", reference=f"{formula:.2f} s by our formula"),
+        Line(title="first detection, median", value=median(ours), unit="s", most=2.0, reference=REFERENCES),
+        Line(title="first detection, p99.9", value=quantile(ours, 0.999), unit="s", most=4.0),
+        Line(title="first detection, maximum", value=max(ours), unit="s", reference=f"{formula:.2f} s by our formula"),
         Line(
-            title="memberlist's default knobs (period 1 s, alpha 4), median",
+            title="memberlist's default settings (period 1 s, alpha 4), median",
             value=median(theirs),
             unit="s",
             reference=f"{lan().expected_detection_s(MEMBERS):.2f} s by formula; {len(theirs)} crashes",
         ),
         Line(
-            title="another member knows, after the first: median",
+            title="from first detection until another member knows, median",
             value=quantile(after, 0.5),
             unit="s",
             most=0.5,
-            reference="gossip at 128: 1.2 s",
+            reference="gossip with 128 members: 1.2 s",
         ),
-        Line(title="another member knows, after the first: p99", value=quantile(after, 0.99), unit="s"),
-        Line(title="every member knows, after the first: median", value=quantile(last, 0.5), unit="s", most=0.5),
+        Line(title="from first detection until another member knows, p99", value=quantile(after, 0.99), unit="s"),
         Line(
-            title="every member knows, after the first: p99",
+            title="from first detection until every member knows, median", value=quantile(last, 0.5), unit="s", most=0.5
+        ),
+        Line(
+            title="from first detection until every member knows, p99",
             value=quantile(last, 0.99),
             unit="s",
-            reference="gossip at 128: 1.4 s",
+            reference="gossip with 128 members: 1.4 s",
         ),
-        Line(title="members that were down themselves, or never knew", value=missing, reference="4 or so a crash"),
+        Line(title="members that were down or never learned of a crash", value=missing, reference="about 4 per crash"),
     ]
 
 
 FIGURE = Figure(
     name="crashes",
-    title="A crash is declared",
-    method=f"{MEMBERS} simulated members, latency 0.5 to 2 ms, preset local(); one crashes each {APART_S} s or so, and "
-    f"is back in another life after {DOWN_S} s. Taken: the first FAILED, and the others'.",
+    title="Crash detection",
+    method=(
+        f"{MEMBERS} simulated members use the preset local(), with a latency of 0.5 to 2 ms. One member crashes about "
+        f"every {APART_S} s and restarts after {DOWN_S} s. The benchmark records when the first member declares it "
+        "FAILED, and when each of the other members does."
+    ),
     run=run,
 )

@@ -1,4 +1,4 @@
-"""A figure: lines of numbers, some with a bar, each beside what it is to be compared with."""
+"""The types of a figure. A figure has one line per measured value, with an optional bar and reference value."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ Verdict = Literal["met", "missed", "told"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line:
-    """One number.
+    """One measured value.
 
     Attributes:
-        title: what it is.
-        value: the number; NaN when it could not be had, which misses every bar.
-        unit: of the number.
-        least, most: the bar; None where there is none. A line without a bar is told only.
-        reference: what others have, or theory says.
+        title: the description of the value.
+        value: the number, or NaN if it could not be measured. NaN misses every bar.
+        unit: the unit of the value.
+        least, most: the limits of the bar, or None for no limit. A line without a bar is only reported.
+        reference: the result of other systems, or the value that theory predicts.
     """
 
     title: str
@@ -39,7 +39,7 @@ class Line:
 
     @property
     def bar(self) -> str:
-        """The bar, for people."""
+        """The bar, formatted for display."""
         if self.least is not None and self.most is not None:
             return f"{self.least:g} to {self.most:g}"
         if self.least is not None:
@@ -52,10 +52,10 @@ class Asked:
     """How a figure is to be measured.
 
     Attributes:
-        quick: a smoke test, of little worth.
-        seed: of all chance.
-        minutes: virtual minutes at rest.
-        told: called with what is about to happen.
+        quick: whether to run a smoke test, whose numbers mean little.
+        seed: the seed of all random choices.
+        minutes: the duration of the idle simulation, in virtual minutes.
+        told: a callback that receives a description of the next step.
     """
 
     quick: bool = False
@@ -64,20 +64,21 @@ class Asked:
     told: Callable[[str], None] = lambda text: None
 
     def count(self, full: int, quick: int) -> int:
-        """How many: `quick` of them in a smoke test."""
+        """Return `quick` in a smoke test, and `full` otherwise."""
         return quick if self.quick else full
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figure:
-    """What is measured together.
+    """A group of values that are measured together.
 
     Attributes:
-        name: on the command line.
-        title: in the table.
-        method: how, for whoever doubts it.
-        real: processes, a broker and real time take part; the others are simulated, and the seed decides all.
-        run: measures.
+        name: the name on the command line.
+        title: the title in the results.
+        method: a description of how the figure is measured.
+        real: whether the figure uses real processes, a broker and real time. Other figures are simulated, and depend
+            only on the seed.
+        run: the function that measures the figure.
     """
 
     name: str
@@ -88,7 +89,7 @@ class Figure:
 
 
 def quantile(values: Sequence[float], share: float) -> float:
-    """The smallest value that at least `share` of them do not exceed; NaN of none."""
+    """Return the smallest value that at least `share` of the values do not exceed, or NaN if there are no values."""
     if not values:
         return float("nan")
     ordered = sorted(values)

@@ -1,4 +1,4 @@
-"""Real processes, killed with SIGKILL: a spot check of what is simulated."""
+"""Kill real processes with SIGKILL, as a spot check of the simulation."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from .figure import Asked, Figure, Line, quantile
 NODES = 16
 KILLS = 100
 KNOWN_S = 20.0
-"""The longest that a kill may stay unknown to somebody."""
+"""The seconds within which every node must have detected a kill."""
 
 
 class Crew:
-    """The processes, what they say, and the one that is dead on purpose."""
+    """The node processes, the failures that they report, and the process that was killed last."""
 
     def __init__(self, url: str, nodes: int, stack: AsyncExitStack) -> None:
         self.url = url
@@ -36,7 +36,7 @@ class Crew:
         self._listeners: dict[str, asyncio.Task[None]] = {}
 
     async def start(self, name: str) -> None:
-        """One more process."""
+        """Start the process of one node."""
         options: dict[str, Any] = {"url": self.url, "name": name, "total": len(self.names)}
         started = await self._stack.enter_async_context(child("bench.gossip.roles:one", options, deadline_s=3_000.0))
         self.children[name] = started
@@ -44,7 +44,7 @@ class Crew:
         self._listeners[name] = asyncio.create_task(self._listen(name, started), name=f"listen to {name}")
 
     async def kill(self, name: str) -> tuple[float, float]:
-        """Kills it. Returns the seconds until the first other knows, and until all others do."""
+        """Kill a process. Return the seconds until the first other node detects it, and until all nodes have."""
         self.victim, self.known = name, {}
         self._all_know.clear()
         at = time.monotonic()
@@ -54,7 +54,7 @@ class Crew:
         return min(self.known.values()) - at, max(self.known.values()) - at
 
     async def end(self) -> None:
-        """Kills them all."""
+        """Kill all processes."""
         for listener in self._listeners.values():
             listener.cancel()
         for running in self.children.values():
@@ -75,7 +75,7 @@ class Crew:
 
 
 async def measure(nodes: int, kills: int, asked: Asked) -> tuple[list[float], list[float], int]:
-    """Seconds to the first verdict and to the last, of each kill; and how many verdicts were wrong."""
+    """Return the seconds to the first and to the last detection of each kill, and the number of false positives."""
     firsts: list[float] = []
     lasts: list[float] = []
     async with Cluster(1) as cluster, AsyncExitStack() as stack:
@@ -100,7 +100,7 @@ async def measure(nodes: int, kills: int, asked: Asked) -> tuple[list[float], li
 
 
 def run(asked: Asked) -> list[Line]:
-    """Kills one after the other, and starts each again."""
+    """Kill the processes one by one, and restart each."""
     nodes, kills = asked.count(NODES, 4), asked.count(KILLS, 2)
     firsts, lasts, false = asyncio.run(measure(nodes, kills, asked))
     apart = [last - first for first, last in zip(firsts, lasts, strict=True)]
@@ -108,24 +108,26 @@ def run(asked: Asked) -> list[Line]:
     return [
         Line(title="SIGKILLs", value=len(firsts), least=kills, reference=f"{nodes} processes"),
         Line(
-            title="first verdict, median",
+            title="first detection, median",
             value=median(firsts),
             unit="s",
             most=2.0,
             reference=f"{formula:.2f} s by formula",
         ),
-        Line(title="first verdict, slowest", value=max(firsts), unit="s", most=4.0),
-        Line(title="every node knows, after the first: median", value=median(apart), unit="s", most=0.5),
-        Line(title="every node knows, after the first: p99", value=quantile(apart, 0.99), unit="s"),
-        Line(title="verdicts on living nodes", value=false, most=0),
+        Line(title="first detection, maximum", value=max(firsts), unit="s", most=4.0),
+        Line(title="from first detection until every node knows, median", value=median(apart), unit="s", most=0.5),
+        Line(title="from first detection until every node knows, p99", value=quantile(apart, 0.99), unit="s"),
+        Line(title="live nodes declared failed", value=false, most=0),
     ]
 
 
 FIGURE = Figure(
     name="kills",
     title="Processes are killed",
-    method=f"{NODES} processes with a node each, preset local(), on one nats-server; one is killed, and started again "
-    "when all know it.",
+    method=(
+        f"{NODES} processes each run one node with the preset local(), on one nats-server. One process at a time is "
+        "killed, and is restarted once all other nodes have detected the failure."
+    ),
     real=True,
     run=run,
 )

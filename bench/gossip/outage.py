@@ -1,4 +1,4 @@
-"""The broker dies for a while: nobody may be taken for dead, and all must be back soon."""
+"""A broker outage, during which no node may be declared failed and after which all nodes must recover quickly."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MEMBERS = 128
 PROCESSES = 4
 DOWN_S = 10.0
 AFTER_S = 10.0
-"""Seconds after all are back in which verdicts still count."""
+"""Seconds after all nodes have recovered during which false positives are still counted."""
 
 
 async def measure(members: int, processes: int, down_s: float, after_s: float) -> dict[str, float]:
@@ -55,20 +55,33 @@ def run(asked: Asked) -> list[Line]:
     down_s = 3.0 if asked.quick else DOWN_S
     asked.told(f"{members} nodes in {processes} processes; the broker is killed for {down_s:g} s")
     found = asyncio.run(measure(members, processes, down_s, 2.0 if asked.quick else AFTER_S))
-    nobody = "nobody publishes it"
+    nobody = "no published figure"
     return [
-        Line(title=f"death verdicts, broker killed for {down_s:g} s", value=found["deaths"], most=0, reference=nobody),
-        Line(title="suspicions meanwhile", value=found["suspicions"]),
-        Line(title="all back after", value=found["back_s"], unit="s", most=5.0, reference=f"{members} nodes"),
+        Line(
+            title=f"nodes declared failed, broker killed for {down_s:g} s",
+            value=found["deaths"],
+            most=0,
+            reference=nobody,
+        ),
+        Line(title="suspicions during the test", value=found["suspicions"]),
+        Line(
+            title="time until all nodes have recovered",
+            value=found["back_s"],
+            unit="s",
+            most=5.0,
+            reference=f"{members} nodes",
+        ),
     ]
 
 
 FIGURE = Figure(
     name="outage",
     title="The broker is killed",
-    method=f"{MEMBERS} nodes in {PROCESSES} processes on one nats-server, killed for {DOWN_S:g} s. Back is a node that "
-    "has a link, an answer from another to a ping sent since, and knows all others alive; counted from when the server "
-    "answers.",
+    method=(
+        f"{MEMBERS} nodes in {PROCESSES} processes use one nats-server, which is killed and stays down for {DOWN_S:g} "
+        "s. A node has recovered when it is connected, another node has answered a ping that it sent after the "
+        "restart, and it considers all other nodes alive. The time is measured from when the server responds again."
+    ),
     real=True,
     run=run,
 )

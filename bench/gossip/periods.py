@@ -1,4 +1,4 @@
-"""Periods until a crashed member is first probed, in synchronous rounds: SWIM's e/(e-1)."""
+"""The protocol periods until a crashed member is first probed, in synchronous rounds. SWIM predicts e/(e-1)."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ THEORY = 1.582
 
 
 class Aligned(Random):
-    """Chance that begins with zeros, so that all members begin their rounds at once."""
+    """A random generator that returns zeros at first, so that all members start their rounds at the same time."""
 
     aligned = True
 
     def random(self) -> float:
-        """Zero, until `aligned` is taken off."""
+        """Return zero while `aligned` is set, and a random number afterwards."""
         return 0.0 if self.aligned else super().random()
 
 
 def rounds_until_probed(config: MembershipConfig, trials: int, seed: int) -> list[int]:
-    """Periods from a crash, just before a round begins, until somebody probes the crashed one: 1 in that round."""
+    """Return the number of periods from each crash until the crashed member is probed.
+
+    Each crash happens just before a round starts. A probe in that round counts as 1.
+    """
     sources: list[Aligned] = []
 
     def chance(seed: float) -> Random:
@@ -56,7 +59,7 @@ def rounds_until_probed(config: MembershipConfig, trials: int, seed: int) -> lis
 
 
 def run(asked: Asked) -> list[Line]:
-    """With probes in random order, as the theory has it."""
+    """Measure with probes in random order, as the theory assumes."""
     config = replace(
         local(), probe_order="random", local_health=False, freeze=False, push_pull_s=0.0, rejoin_s=0.0, timeout_s=0.1
     )
@@ -72,13 +75,16 @@ def run(asked: Asked) -> list[Line]:
             most=THEORY + asked.count(1, 8) * 0.05,
             reference="SWIM's theory: e/(e-1) = 1.582",
         ),
-        Line(title="periods to the first detection, most", value=max(taken), reference=f"{trials} crashes"),
+        Line(title="periods to the first detection, maximum", value=max(taken), reference=f"{trials} crashes"),
     ]
 
 
 FIGURE = Figure(
     name="periods",
     title="Periods to the first detection",
-    method=f"{MEMBERS} simulated members whose rounds begin together, probes in random order; one crashes before one.",
+    method=(
+        f"{MEMBERS} simulated members start their rounds at the same time and probe in random order. One member "
+        "crashes just before a round starts."
+    ),
     run=run,
 )

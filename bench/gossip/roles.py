@@ -1,4 +1,4 @@
-"""The processes of the figures that are measured on a real broker: nodes that host `Membership`, and a witness."""
+"""The child processes of the figures that use a real broker. Each node hosts a `Membership` and a `Witness`."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from agentbus.membership import Membership, local
 from bench.child import Channel
 
 LOOK_S = 0.02
-"""Seconds between two looks at what the members believe."""
+"""Seconds between two polls of the members' state."""
 START_S = 60.0
-"""Seconds that a node may take to start, while many others do."""
+"""Seconds that a node may take to start while many other nodes are starting too."""
 
 
 class Witness(Agent):
-    """Keeps what its node's membership tells.
+    """Record the suspicions and failures that the node's membership reports.
 
     Args:
-        channel: where deaths are told at once; None to keep them only.
+        channel: the channel on which failures are reported immediately, or None to only record them.
     """
 
     def __init__(self, channel: Channel | None = None) -> None:
@@ -33,7 +33,7 @@ class Witness(Agent):
 
     @on(PeerEvent, topic="{node}")
     async def hear(self, event: PeerEvent, ctx: Context) -> None:
-        """A node has changed."""
+        """Record a change in the state of another node."""
         if event.kind == PEER_EVENT_KIND_SUSPECTED:
             self.suspicions += 1
         elif event.kind == PEER_EVENT_KIND_FAILED:
@@ -43,21 +43,21 @@ class Witness(Agent):
 
 
 def others(membership: Membership) -> int:
-    """How many other nodes it believes alive."""
+    """Return the number of other nodes that `membership` considers alive."""
     return len(membership.machine.beliefs.members.living)
 
 
 async def until(holds: Callable[[], bool], limit_s: float = 120.0) -> None:
-    """Waits until it holds. Raises `TimeoutError` after `limit_s`."""
+    """Wait until `holds` returns true. Raise `TimeoutError` after `limit_s`."""
     for _ in range(int(limit_s / LOOK_S)):
         if holds():
             return
         await asyncio.sleep(LOOK_S)
-    raise TimeoutError(f"not within {limit_s:g} s")
+    raise TimeoutError(f"the condition was not met within {limit_s:g} s")
 
 
 async def crowd(channel: Channel, *, url: str, first: int, count: int, total: int) -> dict[str, Any]:
-    """Some of many nodes, through an outage of the broker: it tells when all are there, and when all are back."""
+    """Run `count` of the nodes through a broker outage. Report when they are ready, and when they have recovered."""
     memberships = [Membership(local()) for _ in range(count)]
     witnesses = [Witness() for _ in range(count)]
     async with AsyncExitStack() as stack:
@@ -80,13 +80,13 @@ async def crowd(channel: Channel, *, url: str, first: int, count: int, total: in
 
 
 def _back(membership: Membership, since: float, total: int) -> bool:
-    """Whether a node has a link, has had an answer to something sent since, and knows all others alive."""
+    """Whether a node is connected, has a reply to a packet sent after `since`, and considers all others alive."""
     freeze = membership.machine.beliefs.freeze
     return not freeze.down and freeze.proved > since and others(membership) == total - 1
 
 
 async def one(channel: Channel, *, url: str, name: str, total: int) -> dict[str, Any]:
-    """One node: tells when it knows all others, and each death, until it is killed."""
+    """Run one node until it is killed. Report when it knows all other nodes, and report each failure."""
     membership = Membership(local())
     async with Node(url, realm="kills", name=name, agents=[membership, Witness(channel)]):
         await until(lambda: others(membership) >= total - 1)

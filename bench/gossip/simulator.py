@@ -1,7 +1,7 @@
-"""Many `Swim` machines in virtual time: a heap of packets under way and of timers, and nothing else.
+"""Simulate many `Swim` state machines in virtual time, using only a heap of timers and packets in flight.
 
-A member that is stopped hears nothing; what comes for it waits. When it goes on, its overdue timers fire first, then it
-hears what waited, in order. Everything is decided by the seed.
+Packets for a stopped member are queued. When the member resumes, its overdue timers fire first, and it then receives
+the queued packets in order. The seed determines the whole run.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from agentbus.membership._model import Effect, Notify, Packet, PacketKind, Send
 
 LATENCY_S = (0.0005, 0.002)
 Observer = Callable[[float, str, Notify], None]
-"""Called with the time, who has noticed, and what."""
+"""A callback that receives the time, the name of the member that noticed a change, and the change."""
 
 
 class Host:
-    """Where one member runs. `machine` is None while it is crashed."""
+    """The simulated host of one member. `machine` is None while the member is crashed."""
 
     __slots__ = ("machine", "name", "stopped", "tick_at", "waiting")
 
@@ -37,16 +37,16 @@ class Fleet:
     """The members and the network between them.
 
     Args:
-        size: members, ``m0`` and on. They begin by knowing one another.
-        config: of all.
-        seed: of all chance.
-        observer: is told of all changes that members notice.
-        latency_s: least and most seconds from one member to another, by way of the broker.
-        chance: makes the members' sources of chance, from a seed.
+        size: the number of members, which are named ``m0``, ``m1`` and so on. They know each other from the start.
+        config: the configuration of every member.
+        seed: the seed of all random choices.
+        observer: receives every change that a member notices.
+        latency_s: the minimum and maximum latency between two members, through the broker.
+        chance: creates a member's random generator from a seed.
 
     Attributes:
-        now: seconds.
-        sent: packets under way so far; a broadcast counts once for each member.
+        now: the virtual time in seconds.
+        sent: the number of packets sent so far. A broadcast counts once for each member.
         events: packets and timers that were handled.
         pinged: when each member was last sent a ping.
     """
@@ -77,35 +77,35 @@ class Fleet:
 
     @property
     def names(self) -> Sequence[str]:
-        """All members, crashed ones among them."""
+        """The names of all members, including crashed ones."""
         return list(self.hosts)
 
     def machine(self, name: str) -> Swim:
-        """The machine of a member that runs."""
+        """Return the state machine of a member that has not crashed."""
         machine = self.hosts[name].machine
-        assert machine is not None, f"{name} is crashed"
+        assert machine is not None, f"{name} has crashed"
         return machine
 
     # -- faults ----------------------------------------------------------------------------------------------------
 
     def crash(self, name: str) -> None:
-        """It is gone at once."""
+        """Crash a member immediately."""
         host = self.hosts[name]
         host.machine, host.tick_at, host.stopped = None, inf, False
         host.waiting.clear()
 
     def restart(self, name: str) -> None:
-        """It begins another life, and joins by itself."""
+        """Restart a member with a new epoch. The member rejoins by itself."""
         host = self.hosts[name]
         host.machine = machine = self._made(name)
         self._carry_out(host, machine.start(self.now), self.now)
 
     def stop(self, name: str) -> None:
-        """Its process stands still."""
+        """Suspend a member's process."""
         self.hosts[name].stopped = True
 
     def go_on(self, name: str) -> None:
-        """It runs again: overdue timers first, then what waited."""
+        """Resume a member. Its overdue timers fire first, and it then receives the queued packets."""
         host, now = self.hosts[name], self.now
         machine = self.machine(name)
         host.stopped = False
@@ -118,11 +118,11 @@ class Fleet:
     # -- time ------------------------------------------------------------------------------------------------------
 
     def run(self, seconds: float) -> None:
-        """Lets time pass."""
+        """Advance the virtual time by `seconds`."""
         self.run_until(self.now + seconds)
 
     def run_until(self, end: float) -> None:
-        """Lets time pass until then."""
+        """Advance the virtual time to `end`."""
         heap, pop = self._heap, heapq.heappop
         while heap and heap[0][0] <= end:
             at, _, host, packet = pop(heap)
@@ -131,7 +131,7 @@ class Fleet:
                 continue
             if packet is None:
                 if host.tick_at != at:
-                    continue  # another is set in its place
+                    continue  # A newer timer has replaced this one.
                 host.tick_at = inf
                 if host.stopped:
                     continue
@@ -156,7 +156,7 @@ class Fleet:
         return Swim(name, int(1e6 * self.now) + 1, self.config, self._chance(self.rng.random()), self.now)
 
     def _introduce(self) -> None:
-        """All begin at once, and have heard of all: as after a while, and without the flood of a common start."""
+        """Start all members with a full member list, as in a settled fleet, to avoid the traffic of a mass join."""
         for host in self.hosts.values():
             host.machine = self._made(host.name)
         everybody = tuple(self.machine(name).beliefs.own for name in self.hosts)

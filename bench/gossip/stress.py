@@ -1,4 +1,4 @@
-"""False positives: among members that are stopped again and again, and at rest."""
+"""False positives of failure detection, both with members that are repeatedly suspended and in an idle fleet."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ STOPS_S = (0.5, 2.0, 8.0, 32.0)
 RUNS_S = 0.002
 """Seconds that a stopped member runs between two stops."""
 LASTS_S = 40.0
-"""Seconds that a cell lasts ..."""
+"""The minimum duration of a grid cell, in seconds."""
 STOPS_AT_LEAST = 2.1
-"""... but so many stops."""
+"""The minimum duration of a grid cell, as a multiple of the duration of one stop."""
 QUICK = ((16,), (2.0,), 15.0)
 PLAIN = replace(local(), local_health=False, nacks=False, buddy=False, confirm=False, freeze=False, voices=1)
 ARMS: dict[str, MembershipConfig] = {
@@ -32,13 +32,13 @@ ARMS: dict[str, MembershipConfig] = {
 
 @dataclass(slots=True)
 class Tally:
-    """What came of an arm.
+    """The results of one configuration.
 
     Attributes:
-        wrong: verdicts on members that were never stopped.
-        by_healthy: of these, by members that were never stopped either.
-        sent: packets.
-        right: verdicts on members that were stopped.
+        wrong: how often a member that was never stopped was declared failed.
+        by_healthy: how many of those declarations came from members that were never stopped either.
+        sent: the number of packets sent.
+        right: how often a stopped member was declared failed.
     """
 
     wrong: int = 0
@@ -47,7 +47,7 @@ class Tally:
     right: int = 0
 
     def add(self, other: Tally) -> None:
-        """Adds another up."""
+        """Add the counts of `other` to this tally."""
         self.wrong += other.wrong
         self.by_healthy += other.by_healthy
         self.sent += other.sent
@@ -63,7 +63,10 @@ def cell(
     lasts_s: float = LASTS_S,
     members: int = 0,
 ) -> Tally:
-    """One cell of the grid: so many of `members` (by default `MEMBERS`) stop for so long, run for 2 ms, stop again."""
+    """Simulate one cell of the grid.
+
+    Out of `members` (by default `MEMBERS`), `stopped` members repeatedly stop for `stop_s` and then run for 2 ms.
+    """
     tally = Tally()
     sick: set[str] = set()
 
@@ -99,7 +102,7 @@ def cell(
 def grid(
     config: MembershipConfig, stopped: Sequence[int], stops_s: Sequence[float], seed: int, lasts_s: float
 ) -> Tally:
-    """All cells, added up."""
+    """Return the sum over all cells of the grid."""
     total = Tally()
     for count in stopped:
         for stop_s in stops_s:
@@ -108,46 +111,46 @@ def grid(
 
 
 def run_stress(asked: Asked) -> list[Line]:
-    """Three arms on the same grid."""
+    """Run the three configurations on the same grid."""
     stopped, stops_s, lasts_s = (STOPPED, STOPS_S, LASTS_S) if not asked.quick else QUICK
     tallies: dict[str, Tally] = {}
     for name, config in ARMS.items():
-        asked.told(f"arm {name!r}")
+        asked.told(f"configuration {name!r}")
         tallies[name] = grid(config, stopped, stops_s, 1_000 * asked.seed, lasts_s)
     plain, lifeguard, ours = tallies["reference"], tallies["Lifeguard"], tallies["all"]
     return [
-        Line(title="FP, reference arm", value=plain.wrong, least=asked.count(2_000, 1)),
-        Line(title="FP-, reference arm", value=plain.by_healthy, least=asked.count(500, 1)),
+        Line(title="FP, plain SWIM", value=plain.wrong, least=asked.count(2_000, 1)),
+        Line(title="FP-, plain SWIM", value=plain.by_healthy, least=asked.count(500, 1)),
         Line(title="FP, Lifeguard without the freeze", value=lifeguard.wrong, reference=_share(lifeguard, plain)),
         Line(title="FP-, Lifeguard without the freeze", value=lifeguard.by_healthy),
         Line(title="messages, Lifeguard without the freeze", value=lifeguard.sent / plain.sent, unit="x"),
-        Line(title="FP, all of it", value=ours.wrong),
-        Line(title="FP-, all of it", value=ours.by_healthy),
+        Line(title="FP, all features", value=ours.wrong),
+        Line(title="FP-, all features", value=ours.by_healthy),
         Line(
-            title="FP, share of the reference's",
+            title="FP, relative to plain SWIM",
             value=_percent(ours.wrong, plain.wrong),
             unit="%",
             most=1.5,
             reference="Lifeguard's paper: 1.53%",
         ),
         Line(
-            title="FP-, share of the reference's",
+            title="FP-, relative to plain SWIM",
             value=_percent(ours.by_healthy, plain.by_healthy),
             unit="%",
             most=1.5,
             reference="Lifeguard's paper: 1.89%",
         ),
-        Line(title="messages, all of it", value=ours.sent / plain.sent, unit="x", most=1.1),
+        Line(title="messages, all features", value=ours.sent / plain.sent, unit="x", most=1.1),
         Line(
-            title="verdicts on those stopped, all of it",
+            title="stopped members declared failed, all features",
             value=ours.right,
-            reference=f"{plain.right:,} in the reference arm",
+            reference=f"{plain.right:,} with plain SWIM",
         ),
     ]
 
 
 def run_rest(asked: Asked) -> list[Line]:
-    """Nobody is stopped; how long stands in `Asked.minutes`."""
+    """Simulate a fleet in which no member is stopped, for `Asked.minutes`."""
     minutes = asked.minutes if not asked.quick else 0.5
     wrong: list[float] = []
     suspected: list[float] = []
@@ -161,11 +164,11 @@ def run_rest(asked: Asked) -> list[Line]:
 
     fleet = Fleet(MEMBERS, local(), asked.seed, notice)
     for minute in range(max(1, round(minutes))):
-        asked.told(f"{MEMBERS} members at rest, minute {minute + 1} of {minutes:g}")
+        asked.told(f"{MEMBERS} idle members, minute {minute + 1} of {minutes:g}")
         fleet.run_until(60.0 * min(minutes, minute + 1.0))
     return [
-        Line(title="false positives at rest", value=len(wrong), most=0, reference=f"{minutes:g} virtual minutes"),
-        Line(title="suspicions at rest", value=len(suspected)),
+        Line(title="false positives when idle", value=len(wrong), most=0, reference=f"{minutes:g} virtual minutes"),
+        Line(title="suspicions when idle", value=len(suspected)),
     ]
 
 
@@ -175,21 +178,24 @@ def _percent(part: float, whole: float) -> float:
 
 def _share(part: Tally, whole: Tally) -> str:
     wrong, by_healthy = _percent(part.wrong, whole.wrong), _percent(part.by_healthy, whole.by_healthy)
-    return f"{wrong:.2f}% and {by_healthy:.2f}% of the reference's"
+    return f"{wrong:.2f}% and {by_healthy:.2f}% of plain SWIM"
 
 
 STRESS = Figure(
     name="stress",
     title="False positives under stress",
-    method=f"{MEMBERS} simulated members, {STOPPED} of them stopped for {STOPS_S} s again and again, with 2 ms of "
-    f"running in between; overdue timers fire before queued messages; {LASTS_S:g} s a cell, or {STOPS_AT_LEAST} stops. "
-    "FP: a member that was never stopped is declared failed, counted once for each that believes it; FP-: by one that "
-    "was never stopped.",
+    method=(
+        f"Out of {MEMBERS} simulated members, {STOPPED} are repeatedly stopped for {STOPS_S} s, and run for 2 ms "
+        "between stops. Overdue timers fire before queued messages are delivered. Each combination runs for "
+        f"{LASTS_S:g} s or for {STOPS_AT_LEAST} stops, whichever is longer. FP counts how often a member that was "
+        "never stopped is declared failed, once for each member that declares it. FP- counts only the declarations by "
+        "members that were never stopped."
+    ),
     run=run_stress,
 )
 REST = Figure(
     name="rest",
-    title="False positives at rest",
-    method=f"{MEMBERS} simulated members, preset local(), latency 0.5 to 2 ms.",
+    title="False positives when idle",
+    method=f"{MEMBERS} simulated members use the preset local(), with a latency of 0.5 to 2 ms.",
     run=run_rest,
 )

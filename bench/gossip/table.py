@@ -12,17 +12,17 @@ from rich.table import Table
 
 from .figure import Figure, Line
 
-HEADINGS = ("figure", "what", "measured", "bar", "verdict", "reference")
+HEADINGS = ("figure", "metric", "measured", "bar", "verdict", "reference")
 STYLES = {"met": "green", "missed": "bold red", "failed": "bold red"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """A figure and how it came out.
+    """A figure and its results.
 
     Attributes:
-        took_s: seconds that the measuring took.
-        why: why it failed; empty when it did not.
+        took_s: the duration of the measurement, in seconds.
+        why: the reason why the figure failed, or an empty string.
     """
 
     figure: Figure
@@ -44,8 +44,8 @@ def number(value: float) -> str:
 
 
 def show(console: Console, outcomes: Sequence[Outcome]) -> None:
-    """Prints the table, and what went wrong."""
-    table = Table(title="agentbus: who is alive, and what the fleet knows", title_justify="left")
+    """Print the table and any failures."""
+    table = Table(title="agentbus: membership and aggregation", title_justify="left")
     for heading in HEADINGS:
         table.add_column(heading, overflow="fold")
     for outcome in outcomes:
@@ -60,7 +60,7 @@ def show(console: Console, outcomes: Sequence[Outcome]) -> None:
         if outcome.why:
             console.print(f"{outcome.figure.name} failed: {outcome.why}", style="bold red", markup=False)
     took = ", ".join(f"{outcome.figure.name} {outcome.took_s:.0f} s" for outcome in outcomes)
-    console.print(f"measuring took: {took}", markup=False, soft_wrap=True)
+    console.print(f"time taken: {took}", markup=False, soft_wrap=True)
 
 
 def document(outcomes: Sequence[Outcome], about: dict[str, Any], seed: int, preliminary: bool) -> dict[str, Any]:

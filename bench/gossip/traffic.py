@@ -1,4 +1,4 @@
-"""Messages that a member sends as members become more."""
+"""How the number of messages that a member sends depends on the size of the fleet."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LASTS_S = 40.0
 
 
 def rate(size: int, lasts_s: float, seed: int) -> float:
-    """Messages a member and second, at rest; a broadcast counts once for each who hears it."""
+    """Return the messages per member per second in an idle fleet. A broadcast counts once for each recipient."""
     fleet = Fleet(size, local(), seed)
     fleet.run(5.0)
     before = fleet.sent
@@ -21,22 +21,22 @@ def rate(size: int, lasts_s: float, seed: int) -> float:
 
 
 def run(asked: Asked) -> list[Line]:
-    """Each size in turn."""
+    """Measure each fleet size in turn."""
     rates: dict[int, float] = {}
     for size in SIZES if not asked.quick else SIZES[:2]:
-        asked.told(f"{size} members at rest")
+        asked.told(f"{size} idle members")
         rates[size] = rate(size, LASTS_S if not asked.quick else 10.0, asked.seed)
     lines = [
-        Line(title=f"messages a member and second, {size} members", value=value, reference="SWIM: constant")
+        Line(title=f"messages per member per second, {size} members", value=value, reference="SWIM: constant")
         for size, value in rates.items()
     ]
     spread = 100.0 * (max(rates.values()) / min(rates.values()) - 1.0)
-    return [*lines, Line(title="the most, more than the least by", value=spread, unit="%", most=20.0)]
+    return [*lines, Line(title="increase from the lowest rate to the highest", value=spread, unit="%", most=20.0)]
 
 
 FIGURE = Figure(
     name="traffic",
-    title="Messages, as members become more",
-    method=f"Simulated members at rest for {LASTS_S:g} s, preset local().",
+    title="Message rate by fleet size",
+    method=f"Simulated members with the preset local() are idle for {LASTS_S:g} s.",
     run=run,
 )

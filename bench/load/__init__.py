@@ -1,8 +1,9 @@
-"""The load test: sends to agents on your own server by a schedule, and tells latencies, losses and what the limit was.
+"""A load test that sends to agents on your own server on a schedule, and reports latency, losses and the bottleneck.
 
-``python -m bench.load --url nats://... --rate 5000``. `settings` is what can be asked for; `generator` sends; `target`
-has the agents that hear; `conductor` starts the processes and adds up; `verdict` judges what the limit was; `report`
-tells.
+Run it with ``python -m bench.load --url nats://... --rate 5000``. `settings` defines the options, `generator` sends the
+messages, and `target` contains the receiving agents. `conductor` starts the processes and adds up their results,
+`verdict` identifies the bottleneck, and `report` formats the results.
 
-How it sends and measures is that of ``agentbus load``, which tests agents that run already: see `agentbus.load`.
+The test sends and measures in the same way as ``agentbus load``, which tests agents that are already running. See
+`agentbus.load`.
 """

@@ -27,28 +27,72 @@ def _rate(text: str) -> float:
 def _file(text: str) -> Path:
     file = Path(text)
     if not file.parent.is_dir() or file.is_dir():
-        raise argparse.ArgumentTypeError(f"{text!r} is no file in a folder that is there")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a file path in an existing directory")
     return file
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """What the command line asks for."""
+    """Parse the command line."""
     usual = Settings()
     parser = argparse.ArgumentParser(prog="python -m bench.load", description=__doc__)
-    parser.add_argument("--url", default=usual.url, help="the broker (default: %(default)s)")
-    parser.add_argument("--pattern", choices=PATTERNS, default=usual.pattern, help="(default: %(default)s)")
-    parser.add_argument("--agents", type=int, default=usual.agents, metavar="N", help="(default: %(default)s)")
-    parser.add_argument("--rate", type=_rate, default=usual.rate, metavar="R|max", help="messages/s (default: 1000)")
-    parser.add_argument("--payload", type=int, default=usual.payload, metavar="BYTES", help="(default: %(default)s)")
-    parser.add_argument("--processes", type=int, default=usual.processes, metavar="P", help="(default: %(default)s)")
-    parser.add_argument("--duration", type=float, default=usual.duration_s, metavar="S", help="(default: %(default)s)")
-    parser.add_argument("--in-flight", type=int, default=usual.in_flight, metavar="N", help="of one generator, at most")
-    parser.add_argument("--realm", default=f"load-{os.getpid()}", help="(default: one of this run alone)")
-    parser.add_argument("--json", type=_file, metavar="FILE", help="write everything found")
-    parser.add_argument("--plot", type=_file, metavar="FILE", help="write a page of HTML with the curves")
-    trials = parser.add_argument_group("to try the tool itself")
-    trials.add_argument("--generator-work", type=float, default=0.0, metavar="S", help="processor time a message costs")
-    trials.add_argument("--stall", type=_stall, default=(0.0, 0.0), metavar="AT:S", help="let the agents stand still")
+    parser.add_argument("--url", default=usual.url, help="broker URL (default: %(default)s)")
+    parser.add_argument(
+        "--pattern", choices=PATTERNS, default=usual.pattern, help="messaging pattern (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--agents",
+        type=int,
+        default=usual.agents,
+        metavar="N",
+        help="number of receiving agents (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--rate", type=_rate, default=usual.rate, metavar="R|max", help="messages per second (default: 1000)"
+    )
+    parser.add_argument(
+        "--payload", type=int, default=usual.payload, metavar="BYTES", help="message size (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--processes",
+        type=int,
+        default=usual.processes,
+        metavar="P",
+        help="number of generator processes, and of agent processes (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--duration",
+        type=float,
+        default=usual.duration_s,
+        metavar="S",
+        help="seconds to send for (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--in-flight",
+        type=int,
+        default=usual.in_flight,
+        metavar="N",
+        help="maximum number of requests or durable events in flight per generator",
+    )
+    parser.add_argument(
+        "--realm", default=f"load-{os.getpid()}", help="realm to use (default: a new realm for this run)"
+    )
+    parser.add_argument("--json", type=_file, metavar="FILE", help="write all results to FILE as JSON")
+    parser.add_argument("--plot", type=_file, metavar="FILE", help="write an HTML page with charts to FILE")
+    trials = parser.add_argument_group("options for testing the load generator itself")
+    trials.add_argument(
+        "--generator-work",
+        type=float,
+        default=0.0,
+        metavar="S",
+        help="extra CPU seconds that the generator spends on each message",
+    )
+    trials.add_argument(
+        "--stall",
+        type=_stall,
+        default=(0.0, 0.0),
+        metavar="AT:S",
+        help="block the agents for S seconds, starting AT seconds into the test",
+    )
     return parser.parse_args(argv)
 
 
@@ -58,7 +102,7 @@ def _stall(text: str) -> tuple[float, float]:
 
 
 def settings_of(asked: argparse.Namespace) -> Settings:
-    """The settings that the arguments say."""
+    """Convert the parsed arguments to `Settings`."""
     return Settings(
         url=asked.url,
         realm=asked.realm,
@@ -89,7 +133,10 @@ async def _with_progress(settings: Settings, console: Console) -> Result:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs, prints and writes. Returns 1 when the totals don't add up or the test failed, 2 for wrong settings."""
+    """Run the test and report the results.
+
+    Return 1 if the test failed or the totals do not add up, and 2 if the settings are invalid.
+    """
     asked = arguments(argv)
     console = Console(width=None if sys.stdout.isatty() else 160)
     about = machine.description()

@@ -1,4 +1,4 @@
-"""Starts the processes of a load test, and adds up what they tell."""
+"""Start the processes of a load test, and add up their results."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ from .settings import Settings
 from .verdict import GeneratorStrain, Limit, TargetStrain, judge
 
 LEAD_S = 0.2
-"""Seconds between the word to start and the start, for all processes to hear it."""
+"""Seconds between the start command and the start, so that every process receives the command in time."""
 MARGIN_S = 60.0
-"""Seconds that processes may live beyond the time of sending."""
+"""Seconds that the processes may keep running after the sending period."""
 ROLES = "bench.load.roles"
 Progress = Callable[[int, int], None]
-"""Told of messages sent and failed so far."""
+"""A callback that receives the numbers of messages sent and failed so far."""
 
 
 @dataclass(slots=True)
 class Result:
-    """What a load test found.
+    """The results of a load test.
 
     Attributes:
-        due: messages that the schedule wanted sent; without a rate, that were sent.
-        sent: handed to the bus.
-        received: at the agents; `distinct` of them different.
+        due: the number of messages that were scheduled. Without a rate, this equals `sent`.
+        sent: the number of messages passed to the bus.
+        received: the number of messages that the agents received. `distinct` excludes duplicates.
         answered: requests answered, or durable events acknowledged by the stream.
-        failures: messages that ended in an error, by its type.
-        open: requests without any end when the test was over.
-        dropped: messages that an agent's full mailbox gave up.
-        since_due: latencies from when a message was due; `since_sent`: from when it was sent.
-        sent_seconds, seconds: messages that arrived, by the second.
+        failures: the number of failed messages, by error type.
+        open: requests that were still pending when the test ended.
+        dropped: messages that were dropped because an agent's mailbox was full.
+        since_due: latencies from the time at which a message was due. `since_sent` counts from the time it was sent.
+        sent_seconds, seconds: the number of messages that arrived in each second.
     """
 
     settings: Settings
@@ -61,37 +61,37 @@ class Result:
 
     @property
     def delivered(self) -> int:
-        """Messages that came to a good end: answered, or heard by their agent."""
+        """The number of requests that were answered, or of events that their agent received."""
         return self.answered if self.settings.pattern == "request" else self.distinct
 
     @property
     def lost(self) -> int:
-        """Messages without any end: neither heard, nor failed with an error at the sender."""
+        """The number of messages that were neither delivered nor reported to the sender as failed."""
         if self.settings.pattern == "request":
             return self.open
         return max(0, self.sent - self.distinct - sum(self.failures.values()))
 
     @property
     def limit(self) -> Limit:
-        """What held the test back."""
+        """The bottleneck of the test."""
         return judge(self.settings, self.due, self.sent, self.generators, self.targets)
 
     def discrepancies(self) -> list[str]:
-        """Totals that don't add up; empty when all do."""
+        """Return a description of each total that does not add up."""
         found: list[str] = []
         ended = self.answered + sum(self.failures.values()) + self.open
         if self.settings.pattern != "publish" and ended != self.sent:
-            found.append(f"sent {self.sent}, but {ended} answered, failed or open")
+            found.append(f"{self.sent} messages were sent, but {ended} were answered, failed or are still pending")
         if self.settings.pattern != "request" and self.distinct > self.sent:
-            found.append(f"sent {self.sent}, but {self.distinct} different ones were heard")
+            found.append(f"{self.sent} messages were sent, but {self.distinct} distinct messages were received")
         if self.settings.pattern != "durable" and self.received != self.distinct:
-            found.append(f"{self.received - self.distinct} live messages were heard twice")
+            found.append(f"{self.received - self.distinct} live messages were received twice")
         if self.settings.pattern == "request" and self.distinct < self.answered:
-            found.append(f"{self.answered} were answered, but only {self.distinct} heard")
+            found.append(f"{self.answered} requests were answered, but only {self.distinct} were received")
         return found
 
     def add_generated(self, told: dict[str, Any]) -> None:
-        """What one generator tells."""
+        """Add the results of one generator."""
         self.due += told["due"]
         self.sent += told["sent"]
         self.answered += told["answered"]
@@ -104,7 +104,7 @@ class Result:
         self.generators.append(GeneratorStrain(**strain))
 
     def add_hosted(self, told: dict[str, Any]) -> None:
-        """What one process of agents tells."""
+        """Add the results of one agent process."""
         self.received += told["received"]
         self.distinct += told["distinct"]
         self.dropped += told["dropped"]
@@ -122,8 +122,8 @@ async def conduct(settings: Settings, progress: Progress = lambda sent, failed: 
     """Runs a load test.
 
     Raises:
-        ChildFailed: a process failed; with what it wrote.
-        ValueError: the settings can't work.
+        ChildFailed: a process failed. The error includes the output of the process.
+        ValueError: the settings are invalid.
     """
     settings.check()
     result = Result(settings)
@@ -166,7 +166,7 @@ async def conduct(settings: Settings, progress: Progress = lambda sent, failed: 
 
 
 async def _finished(generators: Sequence[Child], progress: Progress) -> list[dict[str, Any]]:
-    """What the generators tell when they are done; their progress meanwhile is passed on."""
+    """Forward the generators' progress until they finish, and return their results."""
     far = [(0, 0)] * len(generators)
 
     async def follow(place: int, generator: Child) -> dict[str, Any]:
@@ -179,7 +179,7 @@ async def _finished(generators: Sequence[Child], progress: Progress) -> list[dic
 
 
 async def _arrived(hosts: Sequence[Child], expected: int) -> None:
-    """Returns when the agents have heard all, or nothing for `PATIENCE_S` seconds."""
+    """Wait until the agents have received `expected` messages, or nothing has arrived for `PATIENCE_S` seconds."""
     received, since = -1, time.monotonic()
     while received < expected and time.monotonic() - since < PATIENCE_S:
         for host in hosts:

@@ -1,4 +1,4 @@
-"""A generator: one node that sends to the agents in turn, and counts what became of each message."""
+"""A load generator, which sends from one node to the agents in turn and counts the outcome of each message."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 from .settings import Settings, agent_name
 
 WIDTH = 64
-"""Requests or durable events under way at once when there is no rate."""
+"""The number of requests or durable events in flight when no rate is set."""
 WAITED_S = 0.001
-"""A publish that took longer than that has waited for the wire."""
+"""A publish that takes longer than this is assumed to have waited for the connection."""
 END_S = 10.0
-"""Seconds that are waited for what is under way when the time is over."""
+"""Seconds to wait for the messages that are still in flight when the sending period ends."""
 
 
 class Generator:
     """Sends its share of the load.
 
     Args:
-        settings: of the test.
-        place: this generator's number; it also begins with the agent of that number.
+        settings: the settings of the test.
+        place: the index of this generator, which is also the index of the first agent that it sends to.
     """
 
     def __init__(self, settings: Settings, place: int) -> None:
@@ -52,11 +52,11 @@ class Generator:
 
     @property
     def failures(self) -> Counter[str]:
-        """By the error's type."""
+        """The number of failed messages, by error type."""
         return self._load.failures
 
     async def run(self, node: Node, start_s: float) -> dict[str, Any]:
-        """Sends from `start_s` of the monotonic clock on; what came of it."""
+        """Start sending at `start_s` on the monotonic clock, and return the results."""
         self._node = node
         settings, load = self.settings, self._load
         rate = steady(settings.rate / settings.processes, settings.duration_s) if settings.rate else settings.duration_s
@@ -81,7 +81,7 @@ class Generator:
         }
 
     def _work(self) -> None:
-        """Uses the processor for as long as it is asked to."""
+        """Keep the CPU busy for `Settings.generator_work_s`."""
         until = time.monotonic() + self.settings.generator_work_s
         while time.monotonic() < until:
             pass
@@ -115,5 +115,5 @@ class Generator:
 
 
 def _bare_bytes() -> int:
-    """What a message without a body takes, about."""
+    """Return the approximate size of a message without its body."""
     return Load(generator=1, number=100_000, due_s=1.0, sent_s=1.0, body=b"x" * 100).ByteSize() - 100

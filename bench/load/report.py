@@ -1,4 +1,4 @@
-"""What a load test tells: tables, JSON, and a page with the latencies' curve and the seconds."""
+"""The results of a load test as tables, as JSON, and as an HTML page with latency and throughput charts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .conductor import Result
 
 
 def document(result: Result, about: dict[str, Any]) -> dict[str, Any]:
-    """Everything found, for JSON."""
+    """Return all results in a form that can be written as JSON."""
     limit = result.limit
     return {
         "about": about,
@@ -45,7 +45,7 @@ def document(result: Result, about: dict[str, Any]) -> dict[str, Any]:
 
 
 def show(console: Console, result: Result) -> None:
-    """Prints it."""
+    """Print the results."""
     settings, took = result.settings, max(result.took_s, 1e-9)
     asked = f"{settings.rate:,.0f}/s" if settings.rate else "as fast as possible"
     console.print(
@@ -71,13 +71,13 @@ def page(result: Result, about: dict[str, Any]) -> str:
     """A self-contained HTML page."""
     settings = result.settings
     told = (
-        f"{settings.pattern}, {f'{settings.rate:,.0f}/s' if settings.rate else 'no rate'}, {result.bytes} bytes, "
+        f"{settings.pattern}, {f'{settings.rate:,.0f}/s' if settings.rate else 'maximum rate'}, {result.bytes} bytes, "
         f"{settings.agents} agents, {settings.url}; {about['machine']}, {about['cores']} cores, {about['when']}"
     )
     colours = "Red: since the message was due. Grey: since it was sent."
     sections = (
         f"<p><b>{escape(result.limit.text)}</b></p>",
         chart.section("Latency by percentile", colours, chart.percentiles(result.since_due, result.since_sent)),
-        chart.section("Delivered by the second", "", chart.bars(result.seconds)),
+        chart.section("Messages delivered per second", "", chart.bars(result.seconds)),
     )
     return chart.page("agentbus load test", told, sections)

@@ -1,4 +1,4 @@
-"""What the processes of a load test run: see `bench.child`."""
+"""The entry points of the load test's child processes. See `bench.child`."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from .target import Targets
 
 PROGRESS_S = 0.25
 PATIENCE_S = 10.0
-"""Seconds without an arrival after which what is missing is taken for lost."""
+"""The missing messages count as lost once nothing has arrived for this many seconds."""
 
 
 async def host(channel: Channel, *, settings: dict[str, Any], places: list[int]) -> dict[str, Any]:
-    """Hosts agents; counts when asked; tells all when the test is over."""
+    """Host agents, report the message count on request, and return the results when the test ends."""
     targets = Targets(Settings(**settings), places)
     async with targets.node:
         channel.tell("ready")
@@ -38,7 +38,7 @@ async def host(channel: Channel, *, settings: dict[str, Any], places: list[int])
 
 
 async def generate(channel: Channel, *, settings: dict[str, Any], place: int) -> dict[str, Any]:
-    """Generates load; tells how far it is."""
+    """Generate load and report the progress."""
     generator = Generator(Settings(**settings), place)
     asked = generator.settings
     async with Node(asked.url, realm=asked.realm, name=f"load-generator-{place}") as node:
@@ -52,7 +52,7 @@ async def generate(channel: Channel, *, settings: dict[str, Any], place: int) ->
 
 
 async def both(channel: Channel, *, settings: dict[str, Any]) -> dict[str, Any]:
-    """Agents and generator in one process, for ``memory://``."""
+    """Run the agents and the generator in one process, as ``memory://`` requires."""
     asked = Settings(**settings)
     targets = Targets(asked, range(asked.agents))
     generator = Generator(asked, 0)

@@ -1,4 +1,4 @@
-"""What a load test is asked to do."""
+"""The settings of a load test."""
 
 from __future__ import annotations
 
@@ -11,21 +11,22 @@ PATTERNS: tuple[Pattern, ...] = ("publish", "request", "durable")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """A load test.
+    """The options of one test run.
 
     Attributes:
-        url: the broker, as `agentbus.Node` takes it. With ``memory://`` all is in one process.
-        realm: of the test alone.
-        pattern: events to `@on`, requests to `@rpc`, or durable events to ``@on(durable=...)``; each to one agent.
-        agents: how many hear, in turn.
-        rate: messages a second of all generators together; 0 for as many as will go.
-        payload: bytes of a message, protobuf's share included.
-        processes: of generators; as many again host the agents.
-        duration_s: seconds of sending.
-        in_flight: requests or durable events that one generator has under way at most.
-        generator_work_s: seconds of processor time that each message costs the generator beyond sending it: shows what
-            a generator that is too slow looks like.
-        stall_at_s, stall_s: when, and for how long, the agents' processes stand still: shows what a stall does to the
+        url: the broker URL, in a form that `agentbus.Node` accepts. With ``memory://``, the test runs in one process.
+        realm: a realm that only this test uses.
+        pattern: whether to send events to `@on`, requests to `@rpc`, or durable events to ``@on(durable=...)``. Each
+            message goes to one agent.
+        agents: the number of agents, which receive the messages in turn.
+        rate: messages per second from all generators together, or 0 to send as fast as possible.
+        payload: the size of a message in bytes, including the protobuf overhead.
+        processes: the number of generator processes. The same number of further processes host the agents.
+        duration_s: how long to send, in seconds.
+        in_flight: the maximum number of requests or durable events in flight per generator.
+        generator_work_s: extra CPU seconds that the generator spends on each message. This simulates a generator that
+            is too slow.
+        stall_at_s, stall_s: when, and for how long, the agent processes are blocked. This shows how a stall affects the
             percentiles.
     """
 
@@ -48,25 +49,25 @@ class Settings:
         return self.url.startswith("memory:")
 
     def options(self) -> dict[str, Any]:
-        """For a child."""
+        """Return the settings as a dict that can be passed to a child process."""
         return asdict(self)
 
     def check(self) -> None:
-        """Raises ValueError, saying what to write, when the settings can't work."""
+        """Raise `ValueError` if the settings are invalid. The message says which values are allowed."""
         if self.pattern not in PATTERNS:
-            raise ValueError(f"pattern {self.pattern!r}: one of {', '.join(PATTERNS)}")
+            raise ValueError(f"pattern {self.pattern!r} is unknown. Use one of {', '.join(PATTERNS)}.")
         for name in ("agents", "processes", "in_flight"):
             if getattr(self, name) < 1:
-                raise ValueError(f"{name} is {getattr(self, name)}: at least 1")
+                raise ValueError(f"{name} is {getattr(self, name)}, but must be at least 1")
         for name in ("rate", "payload", "generator_work_s", "stall_at_s", "stall_s"):
             if getattr(self, name) < 0:
-                raise ValueError(f"{name} is {getattr(self, name)}: not below 0")
+                raise ValueError(f"{name} is {getattr(self, name)}, but must not be negative")
         if self.duration_s <= 0:
-            raise ValueError(f"duration is {self.duration_s}: more than 0 seconds")
+            raise ValueError(f"duration is {self.duration_s}, but must be more than 0 seconds")
         if self.together and self.processes != 1:
-            raise ValueError("memory:// is one process: use --processes 1, or another url")
+            raise ValueError("memory:// works only within one process. Use --processes 1 or another URL.")
 
 
 def agent_name(place: int) -> str:
-    """The name, and the topic, of an agent."""
+    """Return the name of an agent, which is also its topic."""
     return f"target-{place}"

@@ -1,4 +1,4 @@
-"""The agents that hear, and what their process counts."""
+"""The agents that receive the load, and the counters of their process."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 from .settings import Settings, agent_name
 
 LIMITS = StreamLimits(max_age_s=3600.0)
-"""Of the streams of durable events, should deleting them at the end fail."""
+"""Limits that make durable events expire if their streams cannot be deleted after the test."""
 
 
 @dataclass(slots=True)
 class Heard:
-    """What one process's agents have heard.
+    """The messages that the agents of one process have received.
 
     Attributes:
         since_due, since_sent: latencies of events.
-        received: messages; `distinct` of them different.
+        received: the number of messages. `distinct` excludes duplicates.
     """
 
     since_due: Latencies = field(default_factory=Latencies)
@@ -38,7 +38,7 @@ class Heard:
     seen: dict[int, bytearray] = field(default_factory=dict[int, bytearray])
 
     def note(self, load: Load) -> None:
-        """One message has come."""
+        """Count a message."""
         self.received += 1
         number = load.number
         seen = self.seen.setdefault(load.generator, bytearray())
@@ -49,7 +49,7 @@ class Heard:
             self.distinct += 1
 
     def event(self, load: Load) -> None:
-        """One event has come."""
+        """Count an event and record its latency."""
         now = time.monotonic()
         self.since_due.add(now - load.due_s)
         self.since_sent.add(now - load.sent_s)
@@ -57,7 +57,7 @@ class Heard:
 
 
 def target(settings: Settings, place: int, heard: Heard) -> Agent:
-    """The agent of that number."""
+    """Create the agent with the index `place`."""
     name = agent_name(place)
 
     class Hearer(Agent):
@@ -80,11 +80,11 @@ def target(settings: Settings, place: int, heard: Heard) -> Agent:
 
 
 class Targets:
-    """One process's share of the agents.
+    """The agents that one process hosts.
 
     Args:
-        settings: of the test.
-        places: the agents' numbers.
+        settings: the settings of the test.
+        places: the indexes of the agents.
     """
 
     def __init__(self, settings: Settings, places: Iterable[int]) -> None:
@@ -99,7 +99,7 @@ class Targets:
         self._last_s = 0.0
 
     def begin(self, start_s: float) -> None:
-        """Counts by the second from then on; stands still when it is asked to."""
+        """Count the messages in each second from `start_s` on, and schedule the stall if one is configured."""
         self._ticker = asyncio.create_task(self._tick(start_s), name="targets: seconds")
         if self._settings.stall_s:
             loop = asyncio.get_running_loop()
@@ -119,7 +119,7 @@ class Targets:
         self._counted = self.heard.received
 
     async def finish(self) -> dict[str, Any]:
-        """What was heard, when nothing more is expected."""
+        """Return the results. Call this when no more messages are expected."""
         if self._ticker is not None:
             self._ticker.cancel()
             self._count(self._last_s)

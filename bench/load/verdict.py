@@ -1,6 +1,6 @@
-"""What held a load test back: the generators, the agents, the server, or nothing. Pure.
+"""Identify the bottleneck of a load test: the generators, the agents, the server, or none. This module does no I/O.
 
-Here the agents' processes are known, too: see `agentbus.load._bottleneck_diagnosis` for the signs of generators.
+`agentbus.load._bottleneck_diagnosis` evaluates the generators. This module also evaluates the agent processes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ __all__ = ["GeneratorStrain", "Limit", "TargetStrain", "judge"]
 
 @dataclass(frozen=True, slots=True)
 class TargetStrain:
-    """How hard one process of agents worked."""
+    """The CPU usage and the event loop lag of one agent process."""
 
     processor: float
     loop_lag_s: float
@@ -26,23 +26,25 @@ class TargetStrain:
 def judge(
     settings: Settings, due: int, sent: int, generators: Sequence[GeneratorStrain], targets: Sequence[TargetStrain]
 ) -> Limit:
-    """Says what held a test back."""
+    """Return the bottleneck of a test."""
     busiest = max(one.processor for one in targets)
-    signs = f"{signs_of(due, sent, generators)}; agents' processes used up to {busiest:.0%}"
+    signs = f"{signs_of(due, sent, generators)}; the agent processes used up to {busiest:.0%} of a CPU core"
     if settings.rate and not behind(due, sent, generators):
-        spare = "; the agents' processes were near their limit" if busiest >= FULL else ""
-        return Limit("nothing", f"The schedule was kept: the latencies are the system's{spare}. ({signs})")
-    if is_generator(generators, scheduled=bool(settings.rate)):
-        shared = "; generator, agents and broker share one process" if settings.together else ""
-        measured = "what was measured is the generator" if settings.rate else "the server may take more"
-        remedy = (
-            "use --processes, a lower --rate, or a faster machine"
-            if any(one.processor >= FULL for one in generators)
-            else "it was held up though its own processor was not full: free the machine of other work"
+        spare = " The agent processes were near their limit." if busiest >= FULL else ""
+        return Limit(
+            "nothing", f"The schedule was kept, so the system under test caused the latencies.{spare} ({signs})"
         )
-        text = f"The generator, not the server, was the limit{shared}: {measured}: {remedy}. ({signs})"
+    if is_generator(generators, scheduled=bool(settings.rate)):
+        shared = " The generator, the agents and the broker share one process." if settings.together else ""
+        measured = "The results measure the generator." if settings.rate else "The server may handle more load."
+        remedy = (
+            "Use more --processes, a lower --rate, or a faster machine."
+            if any(one.processor >= FULL for one in generators)
+            else "The generator was delayed although its CPU core was not saturated. Stop other work on this machine."
+        )
+        text = f"The generator, not the server, was the limit.{shared} {measured} {remedy} ({signs})"
         return Limit("generator", text)
     if busiest >= FULL:
-        return Limit("agents", f"The agents' processes were the limit: use --processes, or lighter agents. ({signs})")
-    what = "round trips to the server" if settings.pattern != "publish" else "the wire to the server"
-    return Limit("server", f"Neither generators nor agents were full: {what} set the pace. ({signs})")
+        return Limit("agents", f"The agent processes were the limit. Use more --processes or lighter agents. ({signs})")
+    what = "round trips to the server" if settings.pattern != "publish" else "the connection to the server"
+    return Limit("server", f"The generators and agents had CPU time to spare, so {what} limited the rate. ({signs})")

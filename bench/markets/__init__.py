@@ -1,1 +1,1 @@
-"""What `bench.market` measures, one module a figure, each with its oracle."""
+"""The figures that `bench.market` measures. Each module contains one figure and the oracle that checks it."""

@@ -1,9 +1,11 @@
-"""Transfers by many agents while processes are killed: what the ledger says afterwards against what was asked of it.
+"""Many agents make transfers while processes are killed, and the ledger is then checked against their requests.
 
-Some processes host a ledger, one of them writes; others host the agents that pay one another. Now and then one of both
-is killed with SIGKILL and started again; an agent that starts repeats what it has no receipt of, and the last that it
-has. Oracle: the auditor, who does every transaction of the stream again; and the list that an agent's transfers are
-drawn from, by which every id is to be there once and every balance is known.
+Several processes host the ledger, and one of them is the writer. Other processes host the agents that pay each other.
+From time to time, a process of either kind is killed with SIGKILL and restarted. A restarted agent repeats every
+transfer for which it has no receipt, and also the most recent transfers for which it has one.
+
+There are two oracles. The auditor replays every transaction in the stream. The deterministic list of each agent's
+transfers gives the ids that must appear exactly once, and the expected balances.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ HOSTS = 3
 AGENTS, PROCESSES = 16, 4
 WINDOW = 32
 AGAIN = 20
-"""Transfers with a receipt that an agent that starts repeats."""
+"""The number of transfers that a restarted agent repeats although it has their receipts."""
 FUNDS = 10_000_000
 HIGHEST = 1_000
 PATIENCE_S = 60.0
@@ -46,15 +48,15 @@ AFTER_S = 5.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Arm:
-    """What is run.
+    """The parameters of one run.
 
     Attributes:
-        transfers: in all.
-        kills: of processes, evenly over the transfers.
-        writers: how many of these are of the writer; the others are of processes whose agents pay.
-        agents: who pay one another.
-        processes: that they are in.
-        window: transfers that an agent has under way at once.
+        transfers: the total number of transfers.
+        kills: the number of process kills, which are spread evenly over the transfers.
+        writers: how many of the kills hit the writer. The others hit processes with paying agents.
+        agents: the number of agents that pay each other.
+        processes: the number of processes that host these agents.
+        window: the number of transfers that each agent has in flight.
     """
 
     transfers: int
@@ -68,18 +70,18 @@ class Arm:
 
 @dataclass(slots=True, kw_only=True)
 class Outcome:
-    """What came of it.
+    """The results of one run.
 
     Attributes:
-        transfers: that were asked for.
+        transfers: the number of requested transfers.
         took_s: wall time from the first to the last receipt, kills included.
-        killed: how often whose process was killed: ``"writer"``, ``"standby"``, ``"client"``.
+        killed: the number of kills by role: ``"writer"``, ``"standby"`` or ``"client"``.
         pauses_s: the longest time without any receipt within `AFTER_S` of each kill of a writer.
         lost: transfers that are not in the ledger.
-        unknown: transactions in the ledger that nobody asked for.
-        wrong: accounts whose balance is another than the transfers make it.
-        problems: the auditor's.
-        batches: commits.
+        unknown: transactions in the ledger that were never requested.
+        wrong: accounts whose balance does not match the transfers.
+        problems: the problems that the auditor found.
+        batches: the number of commits.
     """
 
     transfers: int
@@ -94,17 +96,17 @@ class Outcome:
 
     @property
     def rate(self) -> float:
-        """Transfers a second."""
+        """Transfers per second."""
         return self.transfers / self.took_s
 
 
 def names(agents: int) -> list[str]:
-    """Of agents, and of their accounts."""
+    """Return the names of the agents, which are also the names of their accounts."""
     return [f"agent-{number}" for number in range(agents)]
 
 
 def transfer(agent: str, number: int, agents: int, seed: int) -> tuple[str, str, int]:
-    """One of the transfers of an agent: id, payee, amount."""
+    """Return the id, the payee and the amount of one of an agent's transfers."""
     rng = Random(f"{seed}/{agent}/{number}")
     payee = rng.choice([name for name in names(agents) if name != agent])
     return f"{agent}-{number}", payee, rng.randint(1, HIGHEST)
@@ -123,12 +125,12 @@ async def host(channel: Channel, *, url: str, name: str) -> Mapping[str, Any]:
 
 
 def config() -> EscrowConfig:
-    """The ledger's: the defaults."""
+    """Return the ledger's configuration, which uses the defaults."""
     return EscrowConfig()
 
 
 class Payer(Agent):
-    """Pays by its list, and keeps a list of the receipts in a file."""
+    """An agent that makes its list of transfers, and records in a file which of them have a receipt."""
 
     def __init__(self, count: int, agents: int, window: int, seed: int, folder: str) -> None:
         self.count = count
@@ -144,7 +146,7 @@ class Payer(Agent):
         self.escrow = EscrowClient(ctx, LEDGER, timeout_s=PATIENCE_S)
 
     async def pay(self) -> None:
-        """All of it."""
+        """Make all remaining transfers."""
         path = self.folder / self.me
         receipts = [int(line) for line in path.read_text().split()] if path.exists() else []
         paid = set(receipts)
@@ -161,7 +163,7 @@ class Payer(Agent):
             transaction, payee, amount = transfer(self.me, number, self.agents, self.seed)
             receipt = await self.escrow.transfer(transaction, self.me, payee, amount)
             if receipt.transaction != transaction or receipt.entries[1].amount != amount:
-                raise AssertionError(f"{transaction}: the receipt is another's: {receipt}")
+                raise AssertionError(f"{transaction}: the receipt is for a different transfer: {receipt}")
             if number not in paid:
                 paid.add(number)
                 os.write(file, b"%d\n" % number)
@@ -171,7 +173,7 @@ class Payer(Agent):
 async def pay(
     channel: Channel, *, url: str, mine: list[str], count: int, agents: int, window: int, seed: int, folder: str
 ) -> Mapping[str, Any]:
-    """A process of some agents that pay."""
+    """A process that hosts some of the paying agents."""
     payers = {name: Payer(count, agents, window, seed, folder) for name in mine}
     async with Node(url, name=f"node-of-{mine[0]}", agents=payers):
         channel.tell("ready")
@@ -188,7 +190,7 @@ async def pay(
 
 
 class Run:
-    """One arm, on one broker."""
+    """One run of an `Arm` on one broker."""
 
     def __init__(self, arm: Arm, url: str, folder: str) -> None:
         self.arm = arm
@@ -200,13 +202,13 @@ class Run:
         self._hosts: dict[str, Child] = {}
         self._clients: dict[int, Child] = {}
         self._done: dict[int, int] = {}
-        self._moved: list[float] = []  # when somebody told of further receipts
-        self._killed: list[float] = []  # when the writer was
+        self._moved: list[float] = []  # The times at which a client reported new receipts.
+        self._killed: list[float] = []  # The times at which the writer was killed.
         self._finished: set[int] = set()
         self._listening: dict[int, asyncio.Task[None]] = {}
 
     async def whole(self) -> Outcome:
-        """Runs it, and audits."""
+        """Run the transfers and audit the ledger."""
         async with self._stack, Node(self._url, name=BANK) as bank:
             await asyncio.gather(*(self._start_host(f"ledger-{number}") for number in range(HOSTS)))
             await self._endow(bank)
@@ -234,7 +236,7 @@ class Run:
         self._hosts[name] = running
 
     async def _endow(self, bank: Node) -> None:
-        """Accounts for all, and money in them. An agent opens its own; here a node of its name does so for it."""
+        """Open and fund all accounts. An agent must open its own account, so a node with the agent's name does it."""
         escrow = EscrowClient(bank, LEDGER, timeout_s=PATIENCE_S)
         for name in names(self.arm.agents):
             async with Node(self._url, name=name) as agent:
@@ -263,7 +265,7 @@ class Run:
         self._listening[number] = asyncio.get_running_loop().create_task(self._listen(number))
 
     async def _listen(self, number: int) -> None:
-        """Hears a client until it has done all, or was killed."""
+        """Read a client's progress reports until the client finishes or is killed."""
         running, loop = self._clients[number], asyncio.get_running_loop()
         while True:
             heard = await running.hear()
@@ -281,7 +283,7 @@ class Run:
     # -- kills -----------------------------------------------------------------------------------------------------
 
     async def _disturb(self, bank: Node) -> None:
-        """Kills, evenly over the transfers."""
+        """Kill processes at even intervals over the transfers."""
         arm = self.arm
         kinds = ["writer"] * arm.writers + ["client"] * (arm.kills - arm.writers)
         self._rng.shuffle(kinds)
@@ -304,7 +306,7 @@ class Run:
         await self._start_host(head.writer)
 
     def _pause(self, killed: float) -> float:
-        """The longest time between two tellings, of those that end within `AFTER_S` of a kill."""
+        """Return the longest gap between two progress reports that ends within `AFTER_S` of a kill."""
         gaps = [later - earlier for earlier, later in pairwise(self._moved) if killed <= later <= killed + AFTER_S]
         return max(gaps, default=0.0)
 
@@ -343,7 +345,7 @@ class Run:
 
 
 async def measure(arm: Arm) -> Outcome:
-    """Runs an arm on a nats-server of its own. Raises `ChildFailed`: a process failed by itself."""
+    """Run an `Arm` on a new nats-server. Raise `ChildFailed` if a process fails without being killed."""
     with tempfile.TemporaryDirectory(prefix="bench-ledger-") as folder:
         async with nats_server() as url, asyncio.timeout(DEADLINE_S):
             return await Run(arm, url, folder).whole()

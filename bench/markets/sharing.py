@@ -1,4 +1,4 @@
-"""Who gets what: the assignment auction and CBBA, beside scipy's Hungarian method and brute force."""
+"""Task allocation with the assignment auction and CBBA, compared with scipy's Hungarian method and brute force."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from agentbus.market._bundle_simulation import Rounds
 MOST = 1_000
 """Integer values are drawn from 1 to this."""
 CHORDS = 1
-"""A team is a ring with so many chords an agent, each to a random other."""
+"""A team's network is a ring in which each agent has this many extra links to random agents."""
 QUIET = 25
 ROUNDS = 900
 
@@ -24,7 +24,7 @@ Values = list[list[int]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shared:
-    """One instance: what was reached, what the optimum is, in how many rounds, and how many tasks have two winners."""
+    """The result of one instance: the value reached, the optimum, the rounds, and the tasks with two winners."""
 
     reached: float
     optimum: float
@@ -34,17 +34,17 @@ class Shared:
 
     @property
     def share(self) -> float:
-        """Of the optimum."""
+        """The value reached, as a fraction of the optimum."""
         return self.reached / self.optimum if self.optimum else 1.0
 
 
 def values(n: int, rng: Random) -> Values:
-    """What n tasks are worth to n agents."""
+    """Return random values of `n` tasks for `n` agents."""
     return [[rng.randint(1, MOST) for _ in range(n)] for _ in range(n)]
 
 
 def hungarian(table: Sequence[Sequence[int]]) -> int:
-    """The greatest sum of an assignment, by scipy."""
+    """Return the value of the optimal assignment, computed with scipy."""
     optimize: Any = import_module("scipy.optimize")
     matrix: Any = import_module("numpy").array(table)
     rows, columns = optimize.linear_sum_assignment(matrix, maximize=True)
@@ -90,8 +90,11 @@ def single(n: int, seed: int, *, loss: float = 0.0, delay: int = 0) -> Shared:
 
 
 def bundled(seed: int, *, agents: int, tasks: int, capacity: int, loss: float = 0.0, delay: int = 0) -> Shared:
-    """CBBA with larger bundles, whose gains diminish: the root of a sum, or of all skills the best that covers a
-    need, by turns. Brute force tries every way to share the tasks out."""
+    """Run CBBA with larger bundles that have diminishing returns.
+
+    With an odd seed, a bundle is worth the square root of the sum of its gains. With an even seed, it is worth the sum,
+    over all needs, of the best coverage of each need. Brute force finds the optimum by trying every allocation.
+    """
     rng = Random(seed)
     gains = [[rng.random() ** 2 for _ in range(tasks)] for _ in range(agents)]
     needs = [[rng.random() for _ in range(3)] for _ in range(tasks)]
@@ -129,7 +132,7 @@ def bundled(seed: int, *, agents: int, tasks: int, capacity: int, loss: float = 
 
 
 def _brute_force(agents: int, tasks: Sequence[str], capacity: int, worth: Any) -> float:
-    """The best of all ways to give each task to one agent or to nobody."""
+    """Return the best value over all allocations that give each task to at most one agent."""
     best = 0.0
     holders: list[list[str]] = [[] for _ in range(agents)]
 
@@ -150,7 +153,7 @@ def _brute_force(agents: int, tasks: Sequence[str], capacity: int, worth: Any) -
 
 
 def network(n: int, rng: Random) -> list[list[int]]:
-    """Who can talk to whom: a ring, and chords."""
+    """Return the neighbours of each agent in a ring with random chords."""
     near: list[set[int]] = [set() for _ in range(n)]
     for me in range(n):
         for other in [(me + 1) % n, *(rng.randrange(n) for _ in range(CHORDS))]:

@@ -1,11 +1,13 @@
-"""A double auction with traders of no intelligence, beside the sorted surplus.
+"""A double auction with zero-intelligence traders, compared with the maximum possible surplus.
 
-Traders may trade some units each, the most wanted and the cheapest first. At its turn a buyer bids any price up to what
-its next unit is worth to it, a seller asks any price above what its costs; a new quote replaces its trader's old one.
-Turns are drawn at random until nobody who is left could trade at a gain, or everybody has had `PATIENCE` turns a unit.
+Each trader has several units, and trades the most valuable or the cheapest unit first. On its turn, a buyer bids a
+random price up to the value of its next unit, and a seller asks a random price at or above the cost of its next unit. A
+new quote replaces the trader's previous quote. Traders are drawn at random until no profitable trade remains, or until
+the traders have had an average of `PATIENCE` turns per unit.
 
 Source: D. K. Gode, S. Sunder, Allocative efficiency of markets with zero-intelligence traders, Journal of Political
-Economy 101(1), 1993 (ZI-C). There a trade clears all quotes (`clearing`); in an order book they rest.
+Economy 101(1), 1993 (ZI-C). In the paper, a trade clears all quotes (`clearing`). In an order book, the other
+quotes remain.
 """
 
 from __future__ import annotations
@@ -15,13 +17,13 @@ from random import Random
 from agentbus.market import Cancel, DoubleAuction, Order, OrderSide, Rests, Trade
 
 HIGHEST = 200
-"""The greatest value and cost, and the highest price that anybody names."""
+"""The upper limit of values, costs and prices."""
 PATIENCE = 400
-"""Turns of each trader for each unit, on average."""
+"""The average number of turns per trader and unit after which trading stops."""
 
 
 class Session:
-    """One market with one kind of supply and demand, drawn at random."""
+    """One market with random supply and demand."""
 
     def __init__(self, traders: int, units: int, seed: int, *, clearing: bool) -> None:
         self._rng = Random(seed)
@@ -35,13 +37,13 @@ class Session:
         self.gained = 0
 
     def surplus(self) -> int:
-        """The most that all can gain together: the most eager buyers with the cheapest sellers."""
+        """Return the maximum total gain, which matches the highest values with the lowest costs."""
         worth = sorted((value for values in self._worth.values() for value in values), reverse=True)
         costs = sorted(cost for each in self._costs.values() for cost in each)
         return sum(max(0, value - cost) for value, cost in zip(worth, costs, strict=True))
 
     def run(self) -> None:
-        """Trades until nobody could gain any more."""
+        """Trade until no profitable trade remains, or the turns run out."""
         while self._worth and self._costs and self._most() >= self._least():
             everyone = [*self._worth, *self._costs]
             while not self._quote(self._rng.choice(everyone)):
@@ -91,7 +93,7 @@ class Session:
 
 
 def efficiency(traders: int, seed: int, *, units: int = 1, clearing: bool = False) -> float:
-    """The share of the surplus that so many buyers and as many sellers make of it."""
+    """Return the fraction of the maximum surplus that `traders` buyers and `traders` sellers achieve."""
     session = Session(traders, units, seed, clearing=clearing)
     most = session.surplus()
     session.run()

@@ -1,14 +1,14 @@
-"""EigenTrust beside networkx's personalised PageRank, and under the threat models of its paper.
+"""EigenTrust, compared with networkx's personalised PageRank and tested under the threat models of its paper.
 
-Jobs stand for the paper's downloads: in each round each honest agent has some jobs, meets some candidates for each,
-chooses by trust, and tells how it went. Malicious agents fail jobs and lie about others:
+Jobs take the place of the paper's downloads. In each round, each honest agent has several jobs. For each job, it picks
+one of several candidates by trust and rates the result. Malicious agents fail jobs and lie about others:
 
-* A, alone: they fail all jobs and tell the contrary of what they saw;
+* A, alone: they fail all jobs and report the opposite of what they observed;
 * B, together: they fail all jobs and praise one another;
 * C, camouflaged: as B, but do some jobs well (`CAMOUFLAGE`);
-* D, spies: a third of them does all jobs well, and praises the others, which fail and praise one another too.
+* D, spies: a third of them do all jobs well and praise the others, which fail all jobs and praise one another.
 
-Source: S. D. Kamvar, M. T. Schlosser, H. Garcia-Molina, WWW 2003, section 7; PageRank's form of it in section 4.5.
+Source: S. D. Kamvar, M. T. Schlosser, H. Garcia-Molina, WWW 2003, section 7. Section 4.5 has the PageRank form.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ AGENTS = 100
 PRETRUSTED = 5
 MALICIOUS = 0.3
 JOBS = 5
-"""Of each agent in each round."""
+"""The number of jobs per agent and round."""
 CANDIDATES = 8
 EXPLORING = 0.05
-"""The share of jobs whose worker is chosen without regard to trust: how newcomers come to some."""
+"""The share of jobs whose worker is chosen regardless of trust, which lets newcomers earn trust."""
 SLIPS = 0.02
 """The share of jobs in which an honest agent fails."""
 CAMOUFLAGE = 0.5
-"""In C: the share of jobs that malicious agents do well."""
+"""The share of jobs that malicious agents do well in model C."""
 SPIES = 1 / 3
 ALPHA = 0.5
 """The default of `ReputationConfig`."""
@@ -43,9 +43,9 @@ class Society:
 
     Args:
         model: A, B, C or D.
-        seed: of all that is drawn.
-        trusting: whether workers are chosen by trust; otherwise at random, the baseline.
-        alpha: EigenTrust's share for the pre-trusted.
+        seed: the seed of all random choices.
+        trusting: whether workers are chosen by trust. The baseline chooses them at random.
+        alpha: the weight that EigenTrust gives to the pre-trusted agents.
     """
 
     def __init__(self, model: str, seed: int, *, trusting: bool = True, alpha: float = ALPHA) -> None:
@@ -96,7 +96,7 @@ class Society:
         return self._model == "C" and self._rng.random() < CAMOUFLAGE
 
     def _lie(self, now: float) -> None:
-        """What malicious agents tell, as often as others do."""
+        """Record the false ratings of the malicious agents, which rate as often as honest agents do."""
         for liar in self.malicious:
             for _ in range(JOBS):
                 if self._model == "A":
@@ -114,7 +114,7 @@ def failures(model: str, seed: int, rounds: int, *, trusting: bool = True, alpha
 
 
 def difference(seed: int, agents: int) -> float:
-    """The greatest difference of any agent's trust from networkx's personalised PageRank, for random dealings."""
+    """Return the largest difference between an agent's trust and its personalised PageRank, for random ratings."""
     rng = Random(seed)
     names = [f"n{number}" for number in range(agents)]
     config = ReputationConfig(pretrusted=frozenset(names[:3]), alpha=rng.choice((0.05, 0.15, 0.5)))
@@ -129,7 +129,7 @@ def difference(seed: int, agents: int) -> float:
 
 
 def pagerank(reputation: Reputation, names: Sequence[str], config: ReputationConfig) -> Mapping[str, float]:
-    """The same by networkx."""
+    """Compute the trust values with networkx's personalised PageRank."""
     networkx: Any = import_module("networkx")
     graph = networkx.DiGraph()
     graph.add_nodes_from(names)

@@ -1,4 +1,4 @@
-"""Whether a lie pays: one bidder of a second-price auction bids something else than the truth, all others bid it."""
+"""Check whether lying pays in a second-price auction. One bidder lies, and all other bidders bid their true values."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ HIGHEST = 1_000
 
 
 def gain(bids: Mapping[str, int], who: str, truth: int, side: Side, pricing: Pricing, reserve: int) -> int:
-    """What a bidder gains by an auction in which it bids what `bids` says."""
+    """Return the gain of the bidder `who`, whose true value is `truth`, in an auction with the given `bids`."""
     auction = SealedAuction(closes_s=1.0, side=side, pricing=pricing, reserve=reserve)
     for name, amount in bids.items():
         auction.handle(Bid(bidder=name, amount=amount), 0.0)
@@ -23,7 +23,7 @@ def gain(bids: Mapping[str, int], who: str, truth: int, side: Side, pricing: Pri
 
 
 def best_lie(seed: int, lies: int, pricing: Pricing) -> int:
-    """The most that any of so many random lies gains over the truth, in one random instance."""
+    """Return the largest gain over truthful bidding among `lies` random lies, in one random auction."""
     rng = Random(seed)
     side = rng.choice(list(Side))
     reserve = rng.randint(0, HIGHEST)
@@ -32,7 +32,7 @@ def best_lie(seed: int, lies: int, pricing: Pricing) -> int:
     honest = gain(truths, liar, truths[liar], side, pricing, reserve)
     others = list(truths.values())
     seen: list[int] = []
-    for _ in range(lies):  # half of them near what decides: other bids and the reserve
+    for _ in range(lies):  # Half of the lies are close to another bid or to the reserve price.
         lie = rng.choice([*others, reserve]) + rng.randint(-1, 1) if rng.random() < 0.5 else rng.randint(0, HIGHEST)
         seen.append(gain({**truths, liar: max(0, lie)}, liar, truths[liar], side, pricing, reserve) - honest)
     return max(seen)

@@ -1,5 +1,5 @@
-"""What is measured, one module a tool: coroutine functions that `bench.child` runs in processes of their own.
+"""The code under measurement, as coroutine functions that `bench.child` runs in separate processes.
 
-Both sides of a comparison have the same shape: what waits for messages says ``ready``, what sends waits to be told to
-go, and times are this machine's monotonic clock, which its processes share.
+Each tool has its own module, and both sides of a comparison follow the same protocol. A receiver reports ``ready``, and
+a sender waits for the command to start. Times come from the monotonic clock, which all processes on a machine share.
 """

@@ -1,4 +1,4 @@
-"""AutoGen's runtime of one process: `SingleThreadedAgentRuntime`, its defaults."""
+"""The AutoGen side, which uses the in-process `SingleThreadedAgentRuntime` with its defaults."""
 # AutoGen lives in a virtual environment of its own.
 # pyright: reportMissingImports=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 # pyright: reportUntypedBaseClass=false, reportUntypedFunctionDecorator=false, reportUnknownArgumentType=false
@@ -17,14 +17,14 @@ from .samples import REQUEST_BYTES
 
 @dataclass
 class Question:
-    """A number and some text: AutoGen makes JSON of each message for its log."""
+    """A number and a string. The body is a string because AutoGen converts each message to JSON for its log."""
 
     number: int
     body: str
 
 
 class Echo(RoutedAgent):
-    """Answers with what came."""
+    """Replies with the content of the request."""
 
     def __init__(self) -> None:
         super().__init__("answers with what came")
@@ -35,7 +35,7 @@ class Echo(RoutedAgent):
 
 
 async def ask(channel: Channel, *, count: int, width: int) -> dict[str, Any]:
-    """Asks `count` times, `width` at once."""
+    """Send `count` requests, `width` at once."""
     runtime = SingleThreadedAgentRuntime()
     await Echo.register(runtime, "echo", Echo)
     runtime.start()

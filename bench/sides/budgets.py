@@ -1,4 +1,4 @@
-"""agentbus: an owner that has a budget pay for its requests, and a worker that charges it a call for each."""
+"""A budget owner that sends requests, and a worker that charges one call to the budget for each request."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ BUDGETS = {
     "agent": Budget("agent", calls=10**9),
     "turn": Budget("turn", calls=1, per="turn"),
 }
-"""One account for all requests, and one for each."""
+"""One budget has a single account for all requests, and the other has one account per request."""
 
 
 class Worker(Agent):
@@ -31,7 +31,7 @@ class Worker(Agent):
 
 
 async def work(channel: Channel, *, url: str, realm: str, signed: bool) -> dict[str, Any]:
-    """The node of the worker."""
+    """Run the worker's node."""
     guard = guard_of(realm, "working", "worker") if signed else None
     async with Node(url, realm=realm, name="working", guard=guard, agents=[Worker()]):
         channel.tell("ready")
@@ -40,7 +40,7 @@ async def work(channel: Channel, *, url: str, realm: str, signed: bool) -> dict[
 
 
 async def ask(channel: Channel, *, url: str, realm: str, signed: bool, count: int) -> dict[str, Any]:
-    """The owner, which asks one request after the other: without a budget, and with each."""
+    """Run the owner, which sends requests one at a time, without a budget and with each of the budgets."""
     guard = guard_of(realm, "owning") if signed else None
     took: dict[str, list[float]] = {budget: [] for budget in ("", *BUDGETS)}
     async with Node(url, realm=realm, name="owning", guard=guard) as node:

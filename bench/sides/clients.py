@@ -1,4 +1,4 @@
-"""agentbus and the three Python clients of NATS behind one interface, with the same protobuf work on every side.
+"""agentbus and the three Python NATS clients behind one interface, with the same protobuf work on every side.
 
 Every message is built, serialized and parsed. Only the client that a process measures is imported.
 """

@@ -1,4 +1,4 @@
-"""agentbus: how long the garbage collector stops a node of many agents."""
+"""Measure how long the garbage collector pauses a node with many agents."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ AT_ONCE = 200
 
 
 class Pauses:
-    """Hears the collector: see `gc.callbacks`. `longest_s`: the longest collection, processor time of its thread."""
+    """A callback for `gc.callbacks`. `longest_s` is the longest collection, in CPU time of the collecting thread."""
 
     def __init__(self) -> None:
         self.longest_s = self._began_s = 0.0
@@ -32,7 +32,7 @@ class Pauses:
 
 
 async def pause(channel: Channel, *, url: str, realm: str, agents: int, turns: int, short: bool) -> dict[str, Any]:
-    """Requests to all agents in turn, and a full collection after them."""
+    """Send requests to all agents in turn, and then run a full collection."""
     pauses = Pauses()
     async with Node(url, realm=realm, agents={f"idle-{place}": Idle() for place in range(agents)}) as node:
         with short_pauses() if short else nullcontext():

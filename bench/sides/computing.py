@@ -1,4 +1,4 @@
-"""agentbus: an agent that computes, and another one on its node that answers pings meanwhile."""
+"""An agent that computes, and a second agent on the same node that answers pings in the meantime."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PING_S = 0.005
 
 
 def compute(seconds: float) -> int:
-    """Pure Python without a pause."""
+    """Compute continuously in pure Python for `seconds`."""
     until, total = time.monotonic() + seconds, 0
     while time.monotonic() < until:
         for number in range(1000):
@@ -44,7 +44,7 @@ class Computer(Agent):
 
 
 class Watcher(Agent):
-    """Counts how often its node suspects another one, or takes it for dead."""
+    """Counts how often its node suspects another node or declares it failed."""
 
     def __init__(self) -> None:
         self.suspicions = 0
@@ -63,7 +63,7 @@ async def host(channel: Channel, *, url: str, realm: str, how: str) -> dict[str,
 
 
 async def ping(channel: Channel, *, url: str, realm: str, seconds: float) -> dict[str, Any]:
-    """Pings the other node while it has nothing to do, and for as long while it computes."""
+    """Ping the other node for `seconds` while it is idle, and for the same time while it computes."""
     watcher = Watcher()
     async with Node(url, realm=realm, agents=[Membership(), watcher]) as node:
         async with asyncio.timeout(20.0):
@@ -84,7 +84,7 @@ async def ping(channel: Channel, *, url: str, realm: str, seconds: float) -> dic
 
 
 async def _longest(node: Node, during: asyncio.Task[Any]) -> float:
-    """The longest ping until a task has ended, seconds."""
+    """Ping until the task `during` has ended, and return the longest ping in seconds."""
     longest = 0.0
     while not during.done():
         began = time.monotonic()

@@ -1,7 +1,7 @@
-"""Content between two nodes, and the same bytes by raw nats-py."""
+"""Transfer content between two nodes, and transfer the same bytes with raw nats-py."""
 # nats-py leaves the types of its options open.
 # pyright: reportUnknownMemberType=false
-# ruff: noqa: ASYNC230 - the files of a measurement are read and written as fast as can be
+# ruff: noqa: ASYNC230 - the files of a measurement are read and written as fast as possible
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Suspicions(Agent):
 
 
 async def hold(channel: Channel, *, url: str, folder: str, file: str) -> dict[str, Any]:
-    """Adds a file to a store of its own, and gives it to whoever asks, until it is told to stop."""
+    """Add a file to a new store, and serve it until the parent sends the command to stop."""
     suspicions = Suspicions()
     async with Node(url, agents=[Membership(), suspicions], content=folder) as node:
         root = await node.content.put(Path(file))
@@ -49,8 +49,11 @@ async def hold(channel: Channel, *, url: str, folder: str, file: str) -> dict[st
 
 
 async def fetch(channel: Channel, *, url: str, folder: str, root: str, mark: int = 0) -> dict[str, Any]:
-    """Fetches it into a store of its own. Says ``there`` when `mark` bytes are there, if that is not 0. Tells the name
-    of the error if it fails, how many bytes it began with, and the seconds of processor time that it took."""
+    """Fetch the content into a separate store.
+
+    Unless `mark` is 0, report ``there`` once `mark` bytes are present. The result includes the name of the error if the
+    fetch failed, the number of bytes that were present at the start, and the CPU time used.
+    """
     suspicions = Suspicions()
     began_with = -1
     marked = not mark
@@ -105,7 +108,7 @@ async def raw_hold(channel: Channel, *, url: str, subject: str, file: str) -> di
 
 
 async def raw_fetch(channel: Channel, *, url: str, subject: str, file: str, target: str) -> dict[str, Any]:
-    """Asks for eight chunks at once, checks the SHA-256 of each, and writes it to a file."""
+    """Request eight chunks at once, check the SHA-256 of each chunk, and write the chunks to a file."""
     digests: list[bytes] = []
     with Path(file).open("rb") as source:
         while data := source.read(CHUNK):

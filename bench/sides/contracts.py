@@ -1,9 +1,9 @@
-"""Jobs that are delegated: one buyer and eight bidders, ours and on raw nats-py, by the same exchange.
+"""Job delegation between one buyer and eight bidders, with agentbus and with the same exchange on raw nats-py.
 
-A job is a call, eight bids, an award, seven rejections and a result: 18 publishes. The buyer waits for all bids, awards
-to the lowest, waits for the result, then tells the others. In the raw exchange the bodies are a few bytes of text, and
-nothing is typed, checked, logged or bounded by a deadline. Ours says the same in fewer publishes: the bids of one node
-share one, and all rejections are one.
+A job consists of a call for bids, eight bids, an award, seven rejections and a result, which makes 18 publishes. The
+buyer waits for all bids, awards the job to the lowest bidder, waits for the result, and then rejects the other bids. In
+the raw exchange, the bodies are a few bytes of text, and nothing is typed, validated, logged or bounded by a deadline.
+agentbus needs fewer publishes, because the bids of one node share one publish and so do all rejections.
 """
 # nats-py leaves the types of its options open.
 # pyright: reportUnknownMemberType=false
@@ -30,16 +30,16 @@ from .counting import at_once, one_at_a_time
 BIDDERS = 8
 WARM_UP = 64
 WINDOW_S = 2.5
-"""How long bids may take on a machine that does other things, too; bidding closes before, when all have answered."""
+"""The time allowed for bids on a busy machine. Bidding closes earlier once all bidders have answered."""
 
 
 def cost_of(bidder: int, job: int) -> float:
-    """What a job costs a bidder: each wins as often as the others."""
+    """Return a bidder's cost for a job. The costs are chosen so that all bidders win equally often."""
     return float((bidder * 5 + job * 3) % BIDDERS)
 
 
 class Bidder(Agent):
-    """Bids its cost; a job is to answer."""
+    """Bids its cost, and does a job by returning the job's number."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -132,7 +132,7 @@ async def _raw_bidder(client: Client, realm: str, number: int) -> None:
 
 
 async def raw_delegate(channel: Channel, *, url: str, realm: str, count: int, width: int) -> dict[str, Any]:
-    """The buyer on nats-py: one inbox for all answers, a future for each step."""
+    """Run the buyer on nats-py, with one inbox for all replies and one future for each step."""
     client = await nats.connect(url)
     inbox = client.new_inbox()
     jobs = iter(range(1 << 60))

@@ -1,4 +1,4 @@
-"""agentbus: agents that talk with a language model that they share, in processes of their own."""
+"""Agents that use a shared language model from separate processes."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from ..child import Channel
 
 WAIT_S = 900.0
 TOOL_S = 0.15
-"""Seconds that a tool works."""
+"""The duration of a tool call, in seconds."""
 HISTORY = [Said(role, "word " * 40) for _ in range(10) for role in ("user", "assistant")]
-"""What a session holds before the question that is timed."""
+"""The messages in a session before the timed question."""
 WARM = 10
-"""Questions before the first that counts."""
+"""The number of warm-up questions, which are not counted."""
 
 
 class Clerk(Agent):
@@ -72,7 +72,7 @@ async def host(channel: Channel, *, url: str, server: str) -> dict[str, Any]:
 
 
 async def clerks(channel: Channel, *, url: str, log: str, names: list[str]) -> dict[str, Any]:
-    """Hosts clerks of these names, and of those that the parent tells later, until it tells an empty one."""
+    """Host clerks with the given names. Add a clerk for each name that the parent sends, until a name is empty."""
     async with Node(url, agents={name: Clerk(log) for name in names}) as node:
         channel.tell("ready")
         while name := (await channel.told(timeout_s=WAIT_S))["name"]:
@@ -82,7 +82,7 @@ async def clerks(channel: Channel, *, url: str, log: str, names: list[str]) -> d
 
 
 class Timer(Agent):
-    """Asks a server in each of several ways in turn, and yields the milliseconds to the first words as JSON."""
+    """Queries a server in several ways in turn, and yields the milliseconds to the first token as JSON."""
 
     def __init__(self, server: str) -> None:
         self._client = AsyncOpenAI(base_url=server, api_key="none")
@@ -124,7 +124,7 @@ async def _first_ms(pieces: AsyncGenerator[object, None]) -> float:
 
 
 async def first_words(channel: Channel, *, url: str, server: str, count: int) -> dict[str, Any]:
-    """Times so many questions of each kind."""
+    """Time `count` questions of each kind."""
     async with Node(url, agents=[Timer(server)]) as node:
         async with node.stream(Ask(text=str(count)), Part, to="timer") as answer:
             rounds = [json.loads(part.text) async for part in answer]

@@ -1,4 +1,4 @@
-"""Counting what arrives: when the last came, and whether all did."""
+"""Count arriving messages, and record whether all of them arrived and when the last one did."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 QUIET_S = 10.0
-"""Seconds without an arrival after which the rest is taken for lost."""
+"""The missing messages count as lost once nothing has arrived for this many seconds."""
 
 
 class Tally:
-    """Counts arrivals up to a number expected.
+    """Counts arrivals up to an expected number.
 
     Attributes:
         count: arrivals so far.
-        last_s: when the last expected one came, seconds of the monotonic clock.
+        last_s: the time on the monotonic clock at which the last expected message arrived.
     """
 
     __slots__ = ("_complete", "_expected", "count", "last_s")
@@ -28,14 +28,14 @@ class Tally:
         self.last_s = 0.0
 
     def add(self) -> None:
-        """One more has arrived."""
+        """Count one arrival."""
         self.count += 1
         if self.count == self._expected:
             self.last_s = time.monotonic()
             self._complete.set()
 
     async def result(self) -> dict[str, Any]:
-        """How many came and when the last did, once all have, or when nothing has come for `QUIET_S` seconds."""
+        """Wait until all messages have arrived, or none for `QUIET_S` seconds. Return the count and the end time."""
         seen = -1
         while not self._complete.is_set() and (self.count != seen or not seen):
             seen = self.count
@@ -48,7 +48,7 @@ class Tally:
 
 
 async def one_at_a_time(ask: Callable[[], Awaitable[object]], count: int) -> list[float]:
-    """The time each of `count` requests took, one after the other; seconds."""
+    """Send `count` requests one at a time, and return the duration of each in seconds."""
     clock = time.perf_counter
     took: list[float] = []
     for _ in range(count):
@@ -59,7 +59,7 @@ async def one_at_a_time(ask: Callable[[], Awaitable[object]], count: int) -> lis
 
 
 async def at_once(act: Callable[[], Awaitable[object]], count: int, width: int) -> float:
-    """Does something `count` times, `width` of them under way at any time; the seconds it took."""
+    """Call `act` `count` times with `width` calls in flight, and return the total duration in seconds."""
 
     async def lane(share: int) -> None:
         for _ in range(share):

@@ -1,4 +1,4 @@
-"""FastStream on NATS: pydantic models to coroutine subscribers. Its log of each message is off."""
+"""The FastStream side, which sends pydantic models over NATS to coroutine subscribers, with logging disabled."""
 # FastStream and pydantic live in a virtual environment of their own.
 # pyright: reportMissingImports=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 # pyright: reportUntypedBaseClass=false, reportUntypedFunctionDecorator=false, reportUnknownArgumentType=false

@@ -1,4 +1,4 @@
-"""The sides of `bench.flood`: who answers, who asks now and then, and who floods."""
+"""The processes of `bench.flood`: a responder, well-behaved senders, and a flooder."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .signed import guard_of
 WORK_S = 0.001
 ALLOWED = Rate(per_s=200.0, burst=20)
 CATCH_UP_S = 0.01
-"""What a flooder that was kept from the processor makes up for, seconds: in the field nobody keeps it."""
+"""The most seconds of backlog that the flooder sends after it was descheduled. A real flooder has its own CPU."""
 
 
 class Desk(Agent):
@@ -38,8 +38,10 @@ def guarded(node: str, signed: bool, *names: str) -> Guard | None:
 
 
 async def host(channel: Channel, *, url: str, limited: bool, signed: bool) -> dict[str, Any]:
-    """Answers until it is told to stop, and says what processor time it has used. With limits and signatures it keeps
-    scores, too."""
+    """Answer requests until the parent sends the command to stop, and report the CPU time used on request.
+
+    With both limits and signatures, the node also hosts a `Scorekeeper`.
+    """
     limits = Limits(per_sender=ALLOWED) if limited else Limits(fair=False)
     agents = [Desk(), Scorekeeper()] if limited and signed else [Desk()]
     guard = guarded("host", signed, "desk", "scorekeeper")
@@ -57,8 +59,10 @@ async def host(channel: Channel, *, url: str, limited: bool, signed: bool) -> di
 
 
 async def ask(channel: Channel, *, url: str, senders: int, per_s: float, signed: bool) -> dict[str, Any]:
-    """For each ``seconds`` that it is told: `senders` nodes ask at an even pace, and it says how long each answer took
-    from when it was due, or that none came within 2 s."""
+    """Send requests from `senders` nodes at a steady rate, for each duration (``seconds``) that the parent sends.
+
+    Report the latency of each request from the time at which it was due, or infinity if no reply arrived within 2 s.
+    """
     names = [f"honest-{number}" for number in range(senders)]
     nodes = [Node(url, name=name, guard=guarded(name, signed)) for name in names]
     for node in nodes:
@@ -88,8 +92,11 @@ async def _one(node: Node, due: float, number: int) -> float:
 
 
 async def flood(channel: Channel, *, url: str, per_s: float, signed: bool) -> dict[str, Any]:
-    """For each ``seconds`` that it is told: sends requests of one a frame at that rate, and waits for no answer. It
-    leaves the processor to the others: in the field it has one of its own."""
+    """Send requests at the rate `per_s`, for each duration (``seconds``) that the parent sends.
+
+    Each request has its own frame, and replies are not awaited. The process runs at the lowest priority, because a real
+    flooder would not share a CPU with its target.
+    """
     os.nice(19)
     async with Node(url, name="flooder", guard=guarded("flooder", signed)) as node:
         bus = node.bus

@@ -29,12 +29,12 @@ BACKEND = {
 
 @cache
 def parts(clients: int) -> list[digits.Images]:
-    """The clients' data, once in each process."""
+    """Return the clients' data, which each process loads once."""
     return digits.parts(digits.load("f8")[0], clients)
 
 
 class Client(NumPyClient):
-    """Learns from its part."""
+    """Trains on its partition of the data."""
 
     def __init__(self, images: digits.Images) -> None:
         self.images = images
@@ -45,7 +45,7 @@ class Client(NumPyClient):
 
 
 class Averaging(FedAvg):
-    """Notes the weights and the time of each round."""
+    """Records the weights and the end time of each round."""
 
     def aggregate_fit(self, server_round, results, failures):
         assert not failures, failures

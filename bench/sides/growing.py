@@ -1,4 +1,4 @@
-"""agentbus: a node with many idle agents, and what is asked of it; a bucket with many keys."""
+"""The processes of the scaling figures: a node with many idle agents, and a bucket with many keys."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from ..child import Channel
 from .ours import Idle
 
 PULSE_S = 0.002
-"""Seconds between two looks at the clocks."""
+"""Seconds between two clock readings."""
 PUTS = 200
-"""Puts whose time is measured."""
+"""The number of timed puts."""
 PATIENCE_S = 300.0
 SETTLE = 0.6
-"""Time after the start that does not count, as a share of the time that is measured."""
+"""The warm-up time after the start, as a fraction of the measured time."""
 
 
 class Pulse:
-    """How much the process works, and how long its event loop was kept from other work.
+    """Measures the CPU usage of the process, and how long its event loop is blocked.
 
     Attributes:
-        stall_s: the longest time, by the clock.
-        turn_s: the longest, by this thread's processor time.
+        stall_s: the longest block, in wall-clock time.
+        turn_s: the longest block, in CPU time of this thread.
     """
 
     def __init__(self) -> None:
@@ -39,12 +39,12 @@ class Pulse:
         self._began_s, self._used_s = time.monotonic(), time.process_time()
 
     def told(self) -> dict[str, float]:
-        """What was measured until now."""
+        """Return the measurements so far."""
         share = (time.process_time() - self._used_s) / (time.monotonic() - self._began_s)
         return {"core_percent": share * 100, "stall_ms": self.stall_s * 1000, "turn_ms": self.turn_s * 1000}
 
     async def beat(self) -> None:
-        """Looks at the clocks until it is cancelled."""
+        """Read the clocks periodically until cancelled."""
         while True:
             at, used = time.monotonic(), time.thread_time()
             await asyncio.sleep(PULSE_S)
@@ -69,7 +69,7 @@ BESIDE: dict[str, type[Agent]] = {"detection": Detection, "membership": Membersh
 
 
 async def rest(channel: Channel, *, url: str, realm: str, agents: int, beside: str, seconds: float) -> dict[str, Any]:
-    """A node of idle agents beside one that watches: the share of a core that it takes, and how its loop was kept."""
+    """Run a node with idle agents and a monitoring service, and report its CPU usage and event loop stalls."""
     hosted: dict[str, Agent] = {f"idle-{place}": Idle() for place in range(agents)}
     async with Node(url, realm=realm, agents={**hosted, beside: BESIDE[beside]()}, drain_s=0.1):
         await asyncio.sleep(SETTLE * seconds)
@@ -82,7 +82,7 @@ async def rest(channel: Channel, *, url: str, realm: str, agents: int, beside: s
 
 
 async def listed(channel: Channel, *, url: str, realm: str, agents: int) -> dict[str, Any]:
-    """A node of idle agents, until told to stop; how its loop was kept meanwhile."""
+    """Run a node with idle agents until the parent sends the command to stop, and report its event loop stalls."""
     hosted = {f"idle-{place}": Idle() for place in range(agents)}
     async with Node(url, realm=realm, agents=hosted, drain_s=0.1):
         channel.tell("ready")
@@ -93,7 +93,7 @@ async def listed(channel: Channel, *, url: str, realm: str, agents: int) -> dict
 
 
 async def empty(channel: Channel) -> dict[str, Any]:
-    """A loop without work, to compare with."""
+    """Measure an idle event loop as the baseline."""
     channel.tell("ready")
     await channel.told(timeout_s=PATIENCE_S)
     async with pulse() as measured:
@@ -102,8 +102,10 @@ async def empty(channel: Channel) -> dict[str, Any]:
 
 
 async def keys(channel: Channel, *, count: int) -> dict[str, Any]:
-    """A bucket in memory with that many keys: processor time of a put beside a watch of another key, and of each key
-    that is listed."""
+    """Fill an in-memory bucket with `count` keys.
+
+    Return the CPU time of a put while another key is watched, and the CPU time per key of listing the keys.
+    """
     transport = open_transport("memory://growing", name="growing")
     await transport.connect(timeout_s=5.0)
     bucket = await Bucket.open(transport, "growing")

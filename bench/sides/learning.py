@@ -1,4 +1,4 @@
-"""Learners of a benchmark, and the coordinator that must take over from a killed one."""
+"""The learners of the federated learning benchmarks, and a coordinator that can take over from a killed one."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from ..child import Channel
 
 WAIT_S = 3600.0
 FIT_S = 0.02
-"""Seconds that a `Marks` computes, so that it can be killed meanwhile."""
+"""The seconds that `Marks.fit` takes, so that a learner can be killed during training."""
 
 
 class Digits(Learner):
-    """Learns to read its part of the digits. If it `flips`, it returns weights that moved the other way."""
+    """Trains on its partition of the digits. With `flips`, it reverses the sign of its update."""
 
     federation = "digits"
 
@@ -50,8 +50,10 @@ class Adds(Learner):
 
 
 class Marks(Learner):
-    """Adds one to a weight that is for this learner and this round alone, so that the final weights tell how much each
-    update counted."""
+    """Adds one to a weight that is unique to the learner and the round.
+
+    The final weights therefore show how much each update counted.
+    """
 
     federation = "marks"
 
@@ -67,7 +69,7 @@ class Marks(Learner):
 async def learn(
     channel: Channel, *, url: str, learners: list[int], count: int, kind: str, iid: bool = True, flip: int = 0
 ) -> dict[str, Any]:
-    """Some of `count` learners of digits, on one node. The first `flip` of all flip signs."""
+    """Host some of the `count` digit learners on one node. Learners with an index below `flip` flip their updates."""
     parts = digits.parts(digits.load(kind)[0], count, iid=iid)
     async with Node(url, agents={f"c{each}": Digits(parts[each], each < flip) for each in learners}):
         channel.tell("ready")
@@ -76,7 +78,7 @@ async def learn(
 
 
 async def add(channel: Channel, *, url: str, name: str, home: str) -> dict[str, Any]:
-    """One learner of a large model, with a home of its own. Tells the seconds of processor time that it took."""
+    """Host one learner of a large model, with its own home directory, and return the CPU time used."""
     os.environ["AGENTBUS_HOME"] = home
     async with Node(url, name=name, agents=[Adds()]):
         channel.tell("ready")
@@ -87,7 +89,7 @@ async def add(channel: Channel, *, url: str, name: str, home: str) -> dict[str, 
 async def gossip(
     channel: Channel, *, url: str, learners: list[int], count: int, rounds: int, iid: bool
 ) -> dict[str, Any]:
-    """Some of `count` learners of digits without a coordinator, each on a node of its own. Tells their accuracies."""
+    """Host some of the `count` digit learners without a coordinator, one per node, and report their accuracies."""
     images, tests = digits.load()
     parts = digits.parts(images, count, iid=iid)
     several = [Gossip(Digits(parts[each]), digits.start(), rounds=rounds, enough=count) for each in learners]
@@ -103,7 +105,7 @@ async def gossip(
 async def mark(
     channel: Channel, *, url: str, row: int, count: int, rounds: int, graph: bool, home: str
 ) -> dict[str, Any]:
-    """One of `count` `Marks`: for a coordinator, or in a `graph`, where it tells its final weights."""
+    """Host one of `count` `Marks` learners. With `graph`, it gossips without a coordinator and reports its weights."""
     os.environ["AGENTBUS_HOME"] = home
     start = [np.zeros((count, rounds))]
     learner: Agent = Gossip(Marks(row), start, rounds=rounds, enough=count - 1) if graph else Marks(row)
@@ -116,7 +118,7 @@ async def mark(
 
 
 async def coordinate(channel: Channel, *, url: str, name: str, count: int, rounds: int, home: str) -> dict[str, Any]:
-    """A coordinator of `Marks`; it may have to stand by. Tells the final weights."""
+    """Coordinate the `Marks` learners, possibly as a standby at first, and return the final weights."""
     os.environ["AGENTBUS_HOME"] = home
     async with Node(url, name=name, agents=[Membership(local())]) as node:
         federation = Federation(node, [np.zeros((count, rounds))], name="marks", enough=count - 1, grace_s=0.1)

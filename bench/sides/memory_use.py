@@ -1,4 +1,4 @@
-"""How much memory this process has."""
+"""The memory usage of this process."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def resident_bytes() -> int:
-    """The resident set after a full collection, bytes. Linux only."""
+    """Return the resident set size in bytes after a full garbage collection. Linux only."""
     gc.collect()
     pages = Path("/proc/self/statm").read_text().split()[1]
     return int(pages) * os.sysconf("SC_PAGE_SIZE")

@@ -1,4 +1,4 @@
-"""Bytes to a process and back, by raw nats-py: each side asks for eight chunks at once."""
+"""Transfer bytes to a process and back with raw nats-py. Each side requests eight chunks at once."""
 # nats-py leaves the types of its options open.
 # pyright: reportUnknownMemberType=false
 
@@ -15,7 +15,7 @@ from nats.aio.msg import Msg
 from ..child import Channel
 
 CHUNK = 256 << 10
-"""Bytes. With 512 KiB, ten clients at once exceed the 64 MiB that nats-server keeps for one reader."""
+"""The chunk size in bytes. With 512 KiB, ten clients would exceed the 64 MiB that nats-server buffers per reader."""
 WINDOW = 8
 WAIT_S = 3600.0
 
@@ -32,7 +32,7 @@ async def give(client: Client, subject: str, held: bytearray) -> None:
 
 
 async def take(client: Client, subject: str, into: bytearray) -> None:
-    """Fills `into` with what another one gives."""
+    """Fill `into` with the chunks that another process serves on `subject`."""
     places = iter(range(0, len(into), CHUNK))
 
     async def some() -> None:
@@ -44,7 +44,7 @@ async def take(client: Client, subject: str, into: bytearray) -> None:
 
 
 async def hold(channel: Channel, *, url: str, name: str, size: int) -> dict[str, Any]:
-    """Takes the bytes from the subject ``there`` when it is told to, and then gives them."""
+    """Fetch the bytes from the subject ``there`` on each command from the parent, and serve them under `name`."""
     client, held = await nats.connect(url), bytearray(size)
     await give(client, name, held)
     channel.tell("ready")

@@ -1,4 +1,4 @@
-"""agentbus: typed messages to agents."""
+"""The agentbus side, which sends typed messages to agents."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from .samples import SAMPLE_BYTES, octets, sample_fields
 
 JOB_S = 0.01
 WAITING = 524_288
-"""Messages that may wait: as many as nats-py lets wait, of which there are more than are sent."""
+"""The mailbox size. It equals the pending limit of nats-py, and exceeds the number of messages sent."""
 
 
 class Hearer(Agent):
@@ -47,7 +47,7 @@ class Keeper(Agent):
 
 
 class Echo(Agent):
-    """Answers with what came."""
+    """Replies with the content of the request."""
 
     @rpc(Question, Answer)
     async def echo(self, question: Question, ctx: Context) -> Answer:
@@ -67,7 +67,7 @@ class Worker(Agent):
 
 
 class Idle(Agent):
-    """One event, one request."""
+    """Has one event handler and one request handler."""
 
     @on(Sample)
     async def hear(self, sample: Sample, ctx: Context) -> None: ...
@@ -78,7 +78,7 @@ class Idle(Agent):
 
 
 class Busybody(Agent):
-    """Has events to handle and requests to answer, a millisecond each."""
+    """Takes one millisecond to handle each event and each request."""
 
     @on(Sample)
     async def hear(self, sample: Sample, ctx: Context) -> None:
@@ -101,7 +101,7 @@ async def hear_events(channel: Channel, *, url: str, realm: str, count: int) -> 
 
 
 async def publish_events(channel: Channel, *, url: str, realm: str, count: int, built: bool = False) -> dict[str, Any]:
-    """Publishes a `Sample` in a loop; `built`: a fresh one each time."""
+    """Publish a `Sample` in a loop. With `built`, build a new message each time."""
     fields = sample_fields()
     message = Sample(**fields)
     assert message.ByteSize() == SAMPLE_BYTES, f"the sample has {message.ByteSize()} bytes"
@@ -121,7 +121,7 @@ async def publish_events(channel: Channel, *, url: str, realm: str, count: int, 
 
 
 async def answer_requests(channel: Channel, *, url: str, realm: str) -> dict[str, Any]:
-    """Answers each request with what came."""
+    """Reply to each request with its own content."""
     async with Node(url, realm=realm, agents=[Echo()]):
         channel.ready()
         await channel.told()
@@ -131,7 +131,7 @@ async def answer_requests(channel: Channel, *, url: str, realm: str) -> dict[str
 async def ask(
     channel: Channel, *, url: str, realm: str, count: int, width: int, size: int, to: str | None, alone: bool = False
 ) -> dict[str, Any]:
-    """Asks `count` times, `width` at once. `alone`: the agent that answers is on the same node, in this process."""
+    """Send `count` requests, `width` at once. With `alone`, the responding agent runs on the same node."""
     question = Question(number=123456, body=octets(size - 6))
     assert question.ByteSize() == size, f"the question has {question.ByteSize()} bytes"
     async with Node(url, realm=realm, agents=[Echo()] if alone else []) as node:
@@ -142,7 +142,7 @@ async def ask(
         await at_once(request, max(64, count // 10), width)
         channel.ready()
         await channel.told()
-        if width == 1 and alone:  # in a bare loop, as Pykka's side
+        if width == 1 and alone:  # Use a bare loop, as the Pykka side does.
             began, before = time.perf_counter(), time.process_time()
             for _ in range(count):
                 await node.request(question, Answer, to=to)
@@ -165,7 +165,7 @@ async def store_events(channel: Channel, *, url: str, realm: str, count: int, wi
 
 
 async def hear_stored(channel: Channel, *, url: str, realm: str, count: int) -> dict[str, Any]:
-    """Handles durable events in an `@on` coroutine, with every default; counts what the stream takes for unsettled."""
+    """Handle durable events in an `@on` coroutine with default options, and count the events left unsettled."""
     from .raw_nats import unsettled
 
     tally = Tally(count)
@@ -188,7 +188,7 @@ async def host_many(channel: Channel, *, url: str, realm: str, count: int) -> di
 
 
 async def work(channel: Channel, *, url: str, realm: str, agents: int) -> dict[str, Any]:
-    """Hosts workers until told to stop; says how many jobs are done, and when the last was, when asked."""
+    """Host workers until stopped. On request, report the number of finished jobs and when the last one finished."""
     done: list[float] = []
     async with Node(url, realm=realm, agents={f"worker-{place}": Worker(done) for place in range(agents)}):
         channel.ready()
@@ -219,7 +219,7 @@ async def serve_until_terminated(channel: Channel, *, url: str, realm: str) -> d
 
 
 async def press(channel: Channel, *, url: str, realm: str, rate: float, width: int) -> dict[str, Any]:
-    """Sends events at a rate and requests `width` at once, until told to stop; counts how requests ended."""
+    """Send events at `rate` and keep `width` requests in flight until stopped. Count the requests by outcome."""
     ends: dict[str, int] = {}
     stop = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Pykka: an actor on a thread, asked from another thread of the process."""
+"""The Pykka side, where an actor runs in one thread and receives requests from other threads of the process."""
 # Pykka lives in a virtual environment of its own.
 # pyright: reportMissingImports=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 # pyright: reportUntypedBaseClass=false, reportUnknownArgumentType=false, reportUnknownParameterType=false
@@ -26,14 +26,14 @@ class Question:
 
 
 class Echo(pykka.ThreadingActor):
-    """Answers with what came."""
+    """Replies with the content of the request."""
 
     def on_receive(self, message: Question) -> Question:
         return Question(message.number, message.body)
 
 
 async def ask(channel: Channel, *, count: int, width: int, futures: bool = False) -> dict[str, Any]:
-    """Asks `count` times, `width` at once: a thread each that waits for its answers, or `futures` of one thread."""
+    """Send `count` requests, `width` at once, from `width` blocking threads or, with `futures`, from one thread."""
     actor = Echo.start()
     question = Question(123456, octets(REQUEST_BYTES - 6))
     run = _open_asks if futures else _threads
@@ -61,7 +61,7 @@ def _threads(actor: Any, question: Question, count: int, width: int) -> None:
 
 
 def _open_asks(actor: Any, question: Question, count: int, width: int) -> None:
-    """As soon as the oldest is answered, the next is asked."""
+    """Keep `width` requests in flight, and send the next one as soon as the oldest is answered."""
     asked: deque[Any] = deque()
     for _ in range(count):
         if len(asked) == width:

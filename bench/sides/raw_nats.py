@@ -1,4 +1,4 @@
-"""Raw nats-py: bytes to callbacks."""
+"""The raw nats-py side, which sends bytes to callbacks."""
 # nats-py leaves the types of its options open.
 # pyright: reportUnknownMemberType=false
 
@@ -68,7 +68,7 @@ async def hear_numbers(channel: Channel, *, url: str, subject: str, count: int) 
     result = await tally.result()
     await client.close()
     if wrong:
-        raise RuntimeError(f"{wrong} numbers came out of order")
+        raise RuntimeError(f"{wrong} numbers arrived out of order")
     return result
 
 
@@ -88,7 +88,7 @@ async def publish_numbers(channel: Channel, *, url: str, subject: str, count: in
 
 
 async def answer_requests(channel: Channel, *, url: str, subject: str) -> dict[str, Any]:
-    """Answers each request with the bytes that came."""
+    """Reply to each request with its own payload."""
     client = await nats.connect(url)
 
     async def answer(message: Msg) -> None:
@@ -103,7 +103,7 @@ async def answer_requests(channel: Channel, *, url: str, subject: str) -> dict[s
 
 
 async def ask(channel: Channel, *, url: str, subject: str, count: int, width: int, size: int) -> dict[str, Any]:
-    """Asks `count` times, `width` at once."""
+    """Send `count` requests, `width` at once."""
     client = await nats.connect(url)
     payload = octets(size)
 
@@ -124,7 +124,7 @@ async def ask(channel: Channel, *, url: str, subject: str, count: int, width: in
 async def store_events(
     channel: Channel, *, url: str, stream: str, subject: str, count: int, width: int, size: int
 ) -> dict[str, Any]:
-    """Publishes to a stream, each awaiting its acknowledgement, `width` at once."""
+    """Publish to a stream with `width` messages in flight, and wait for the acknowledgement of each."""
     client = await nats.connect(url)
     stored = client.jetstream()
     payload = octets(size)
@@ -140,7 +140,7 @@ async def store_events(
 async def hear_stored(
     channel: Channel, *, url: str, stream: str, subject: str, count: int, width: int
 ) -> dict[str, Any]:
-    """Makes a stream in files, and fetches from it, acknowledging each message."""
+    """Create a file-backed stream, fetch its messages, and acknowledge each."""
     client = await nats.connect(url)
     storage = client.jetstream()
     await storage.add_stream(name=stream, subjects=[subject], max_bytes=1 << 30)
@@ -163,7 +163,7 @@ async def hear_stored(
 
 
 async def unsettled(url: str, streams: list[str]) -> int:
-    """How many messages of the streams were not delivered to their consumers, or not acknowledged; deletes them."""
+    """Return the number of undelivered or unacknowledged messages in the streams, and delete the streams."""
     client = await nats.connect(url)
     storage = client.jetstream()
     consumers = [info for stream in streams for info in await storage.consumers_info(stream)]

@@ -8,11 +8,11 @@ SAMPLE_BYTES = 128
 REQUEST_BYTES = 32
 PART_BYTES = 20
 EVERY_S = 0.05
-"""Seconds from one part to the next of an answer that keeps a schedule."""
+"""Seconds between two chunks of a paced streaming reply."""
 
 
 def sample_fields(number: int = 123456) -> dict[str, Any]:
-    """What a `Sample` holds: 128 bytes as protobuf."""
+    """Return the fields of a `Sample`, which serialize to 128 bytes of protobuf."""
     return {
         "sensor": "sensor-00042",
         "room": "hall.north.7",

@@ -1,6 +1,6 @@
-"""agentbus: answers in parts.
+"""The agentbus side of the streaming reply figures.
 
-Invariant: each reader checks that the parts have come in order; one that finds a gap fails its figure.
+Every reader checks that the chunks arrive in order. A gap makes the figure fail.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from ..gossip.roles import until
 from .samples import EVERY_S, PART_BYTES, REQUEST_BYTES, octets
 
 FIRST = 100_000
-"""The number of an answer's first part. Those that follow have the same size."""
+"""The number of the first chunk of a reply, chosen so that the following chunks have the same encoded size."""
 FILLING = octets(PART_BYTES - 6)
 ENDLESS = 1_000_000
-"""As many parts as nobody waits for."""
+"""A number of chunks that no reader reads to the end."""
 REMEMBERED = 100_000
-"""Parts whose times are kept: far more than the credit of a reader."""
+"""The number of chunk timestamps to store. This is far more than a reader's flow-control credit."""
 PATIENCE_S = 10.0
-"""The longest that a generator may go on without a reader."""
+"""The longest time for which a generator may keep running without a reader."""
 
 
 class Speaker(Agent):
-    """Answers whole, or in as many parts as it is asked for."""
+    """Sends an ordinary reply, or a streaming reply with the requested number of chunks."""
 
     @rpc(Question, Answer)
     async def echo(self, question: Question, ctx: Context) -> Answer:
@@ -46,8 +46,10 @@ class Speaker(Agent):
 
 
 class Metronome(Agent):
-    """Answers with one part every `EVERY_S` seconds, as many as it is asked for. Each answer begins at a random moment
-    of the first `EVERY_S`."""
+    """Streams the requested number of chunks, one every `EVERY_S` seconds.
+
+    Each reply starts at a random time within the first `EVERY_S`.
+    """
 
     def __init__(self) -> None:
         self._random = Random(1)
@@ -66,11 +68,11 @@ class Metronome(Agent):
 
 
 class Endless(Agent):
-    """Answers for as long as somebody reads, and remembers when it made each part.
+    """Streams chunks for as long as a reader reads them, and records when it produced each chunk.
 
     Args:
-        pause_s: between two parts; 0 for as many as the reader's credit allows.
-        source: the agent whose answer it passes on; empty to make parts itself.
+        pause_s: the pause between two chunks, or 0 to produce as many as the reader's credit allows.
+        source: the agent whose reply this agent relays, or an empty string to produce the chunks itself.
     """
 
     def __init__(self, pause_s: float, source: str) -> None:
@@ -99,7 +101,7 @@ class Endless(Agent):
 async def answer_in_parts(
     channel: Channel, *, url: str, realm: str, name: str = "metronome", membership: bool = False
 ) -> dict[str, Any]:
-    """Hosts a speaker, and a metronome of that name, until told to stop. Says what processor time they took."""
+    """Host a `Speaker` and a `Metronome` called `name` until stopped, and return the CPU time used."""
     agents: dict[str, Agent] = {f"{name}-speaker": Speaker(), name: Metronome()}
     if membership:
         agents["membership"] = Membership(local())
@@ -111,7 +113,7 @@ async def answer_in_parts(
 
 
 async def read_parts(channel: Channel, *, url: str, realm: str, count: int) -> dict[str, Any]:
-    """Reads one answer of `count` parts: the rate from the request to the last part."""
+    """Read one reply of `count` chunks, and return the rate from the request to the last chunk."""
     async with Node(url, realm=realm) as node:
         await node.request(Question(number=1), Answer, to="metronome-speaker")
         channel.tell("ready")
@@ -128,7 +130,7 @@ async def read_parts(channel: Channel, *, url: str, realm: str, count: int) -> d
 
 
 async def read_first_parts(channel: Channel, *, url: str, realm: str, count: int) -> dict[str, Any]:
-    """Asks for a whole answer and for one in two parts in turn, `count` times each."""
+    """Alternate between requesting an ordinary reply and a reply of two chunks, `count` times each."""
     question, work = Question(number=123456, body=octets(REQUEST_BYTES - 6)), Work(number=2)
     clock = time.perf_counter
     firsts: list[float] = []
@@ -159,8 +161,11 @@ async def read_first_parts(channel: Channel, *, url: str, realm: str, count: int
 async def speak_endlessly(
     channel: Channel, *, url: str, realm: str, name: str, source: str, pause_s: float
 ) -> dict[str, Any]:
-    """Hosts one `Endless`. Told when the reader has left, it says when its generator ended, and how many parts it made
-    in between."""
+    """Host one `Endless` agent.
+
+    The parent sends the time at which the reader left. This process then reports when its generator ended, and how many
+    chunks the generator produced after the reader left.
+    """
     agent = Endless(pause_s, source)
     async with Node(url, realm=realm, agents={name: agent, f"{name}-speaker": Speaker()}):
         channel.tell("ready")
@@ -172,7 +177,7 @@ async def speak_endlessly(
 
 
 async def leave_early(channel: Channel, *, url: str, realm: str, parts: int) -> dict[str, Any]:
-    """Each time that it is told to, reads some parts and leaves; says when. Then it measures a round trip."""
+    """On each command from the parent, read `parts` chunks, leave, report the time, and measure the round trip."""
     trips: list[float] = []
     async with Node(url, realm=realm) as node:
         await node.request(Question(number=1), Answer, to="relay-speaker")
@@ -199,7 +204,7 @@ async def leave_early(channel: Channel, *, url: str, realm: str, parts: int) -> 
 async def read_until_death(
     channel: Channel, *, url: str, realm: str, names: Sequence[str], membership: bool
 ) -> dict[str, Any]:
-    """Reads an answer of each metronome, and says when it was told that one has ended."""
+    """Read a streaming reply from each `Metronome`, and report when each reply fails."""
     reading = 0
 
     async def read(node: Node, name: str) -> None:
@@ -227,7 +232,7 @@ async def read_until_death(
 
 
 async def read_many(channel: Channel, *, url: str, realm: str, answers: int, seconds: float) -> dict[str, Any]:
-    """Reads many answers at once. A part counts if it was due in the middle two thirds of the time."""
+    """Read many streaming replies at once. Only chunks that were due in the middle two thirds of the run count."""
     count = round(seconds / EVERY_S)
     clock = time.monotonic
     came: list[tuple[float, float, float]] = []
@@ -257,7 +262,7 @@ async def read_many(channel: Channel, *, url: str, realm: str, answers: int, sec
     arrived = sum(begin <= at < end for at, _, _ in came)
     wanted = sum(begin <= due < end for _, _, due in came)
     return {
-        "rate": min(arrived, wanted) / (end - begin),  # a backlog that is worked off is no higher rate
+        "rate": min(arrived, wanted) / (end - begin),  # Catching up on a backlog must not raise the rate.
         "due_p99_ms": due[98] * 1e3,
         "sent_p99_ms": sent[98] * 1e3,
         "sent_p50_ms": sent[49] * 1e3,
@@ -267,5 +272,5 @@ async def read_many(channel: Channel, *, url: str, realm: str, answers: int, sec
 
 
 def out_of_order(*numbers: int) -> RuntimeError:
-    """For a part that came where another was due."""
-    return RuntimeError(f"parts came out of order: {numbers}")
+    """Return the error for a chunk that arrived out of order."""
+    return RuntimeError(f"chunks arrived out of order: {numbers}")

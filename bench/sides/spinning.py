@@ -1,4 +1,4 @@
-"""Another program that needs a core for itself."""
+"""A process that keeps one CPU core busy."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Any
 from ..child import Channel
 
 STEPS = 10_000
-"""Steps between two looks at what the parent says."""
+"""The number of steps between two checks for a command from the parent."""
 
 
 async def spin(channel: Channel) -> dict[str, Any]:
-    """Computes without a pause until it is told to stop."""
+    """Compute continuously until the parent sends the command to stop."""
     stop = asyncio.ensure_future(channel.told(timeout_s=inf))
     channel.tell("ready")
     while not stop.done():

@@ -1,5 +1,5 @@
-"""The soak test: whether anything grows or is lost while four processes talk for long, and their broker is restarted.
+"""A soak test that checks for resource leaks and lost messages in four processes while their broker is restarted.
 
-`__main__` is the command, `course` runs it. Each process is a `member`: its agents are in `agents`, what it sends in
-`traffic`. `growth` and `tally` judge what they tell, `report` shows it.
+`__main__` is the command, and `course` runs the test. Each process runs `member`, which hosts the agents from `agents`
+and sends the messages from `traffic`. `growth` and `tally` evaluate the results, and `report` prints them.
 """

@@ -1,5 +1,8 @@
-"""``python -m bench.soak``: four processes exchange messages of all kinds while one of their agents fails again and
-again and their broker is restarted. Ends with a table of what they need, and of lost and doubled messages."""
+"""``python -m bench.soak``: a long-running test for resource leaks and lost messages.
+
+Four processes exchange messages of all kinds while one of their agents fails repeatedly and their broker is restarted.
+At the end, the command prints the resource usage of each process and the numbers of lost and duplicated messages.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +26,12 @@ INTERRUPTED = 130
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs and prints. Returns 1 when a message was lost or doubled that must not be."""
+    """Run the test and print the results. Return 1 if a lost or duplicated message violates a delivery guarantee."""
     parser = argparse.ArgumentParser(prog="python -m bench.soak", description=__doc__)
-    parser.add_argument("--duration", type=float, default=DURATION_S, metavar="S", help="(default: %(default)g)")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all samples and counts")
+    parser.add_argument(
+        "--duration", type=float, default=DURATION_S, metavar="S", help="duration in seconds (default: %(default)g)"
+    )
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write all samples and counts to FILE as JSON")
     parser.add_argument(
         "--workers", type=int, default=0, metavar="N", help="also run N workers with a gateway and a monitor"
     )

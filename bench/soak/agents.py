@@ -1,4 +1,4 @@
-"""The agents of a soak test, and their messages. Each notes what has come to it."""
+"""The agents and messages of the soak test. Each agent records the messages that it receives."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from .marks import Marks
 
 PARTS = 10
 ACK_WAIT_S = 3.0
-"""A durable event that was under way when the broker ended comes again after this time."""
+"""A durable event that was in flight when the broker stopped is redelivered after this time."""
 
 
 class Beat(Message, package="soak"):
-    """A live event: the process that has sent it, and its number there."""
+    """A live event, with the index of the sending process and a sequence number."""
 
     by: int
     number: int
@@ -28,27 +28,27 @@ class Order(Message, package="soak"):
 
 
 class Question(Message, package="soak"):
-    """Is answered whole."""
+    """A request for an ordinary reply."""
 
     by: int
     number: int
 
 
 class Wish(Message, package="soak"):
-    """Is answered in parts."""
+    """A request for a streaming reply."""
 
     by: int
     number: int
 
 
 class Answer(Message, package="soak"):
-    """What was asked, or the number of the part."""
+    """A reply with the number of the request, or with the number of the chunk."""
 
     number: int
 
 
 class Listener(Agent):
-    """Hears the live events of all processes."""
+    """Receives the live events of all processes."""
 
     def __init__(self, beats: Marks) -> None:
         self._beats = beats
@@ -78,7 +78,7 @@ class Answerer(Agent):
 
 
 def clerk(name: str, orders: Marks) -> Agent:
-    """Handles all durable events, under a durable name of its own."""
+    """Create an agent that handles all durable events under its own durable name."""
 
     class Clerk(Agent):
         @on(Order, durable=name, ack_wait_s=ACK_WAIT_S)
@@ -89,12 +89,12 @@ def clerk(name: str, orders: Marks) -> Agent:
 
 
 class Failing(Agent):
-    """Raises again and again, and is restarted each time. Its durable events succeed at the second attempt.
+    """An agent that raises repeatedly and is restarted each time. Its durable events succeed on the second attempt.
 
     Args:
-        every: of so many questions of one process, it raises at one, and of so many orders.
+        every: the agent raises for one in this many questions from each process, and likewise for orders.
         members: the number of processes.
-        questions, orders: what it has handled.
+        questions, orders: the records of the messages that the agent has handled.
     """
 
     supervision = Supervision(max_restarts=100, within_s=1.0, backoff_s=0.01)
@@ -109,16 +109,16 @@ class Failing(Agent):
     async def answer(self, question: Question, ctx: Context) -> Answer:
         self._questions.add(question.by, question.number)
         if self._turn(question) == 0:
-            raise RuntimeError(f"question {question.number} is too much")
+            raise RuntimeError(f"deliberate failure on question {question.number}")
         return Answer(number=question.number)
 
     @on(Order, durable="failing", ack_wait_s=ACK_WAIT_S)
     async def handle(self, order: Order, ctx: Context) -> None:
         assert ctx.delivery is not None
         if self._turn(order) == self._apart // 2 and ctx.delivery.attempt == 1:
-            raise RuntimeError(f"order {order.number} is too much")
+            raise RuntimeError(f"deliberate failure on order {order.number}")
         self._orders.add(order.by, order.number)
 
     def _turn(self, message: Question | Order) -> int:
-        """Of the processes' messages of one moment, at most one is too much."""
+        """Stagger the failures, so that at most one of the messages that are sent at the same time causes one."""
         return (message.number + message.by * self._apart) % self._every

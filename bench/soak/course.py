@@ -1,4 +1,4 @@
-"""The course of a soak test: the processes and their broker, its restarts, and what all tell."""
+"""Run a soak test: start the processes and their broker, restart the broker, and collect the results."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What was found.
+    """The results of a soak test.
 
     Attributes:
         vitals: the samples of each process.
-        sent: what each process has sent of each kind; an error's number says when it was.
+        sent: the messages that each process sent, by kind. The message number of an error shows when it happened.
         rows: the messages, by kind.
         counted_lost: live messages of all kinds that the nodes themselves count as lost.
-        unconfirmed: live messages that, as the nodes count, may not have reached the broker when a link was lost.
+        unconfirmed: live messages that the nodes count as possibly not having reached the broker before a disconnect.
         agent_restarts, broker_restarts: how often the failing agent and the broker were restarted.
         service_vitals, service_remarks: see `Service`; empty without workers.
     """
@@ -48,7 +48,7 @@ class Outcome:
 
 
 async def soak(plan: Plan, progress: Progress = lambda _: None) -> Outcome:
-    """Runs a soak test. Raises `ChildFailed` when a process ends before its time."""
+    """Run a soak test. Raise `ChildFailed` if a process exits early."""
     options = {"plan": asdict(plan)}
     deadline_s = 2 * plan.rounds * plan.round_s + 3 * SETTLE_S
     async with broker() as running, AsyncExitStack() as stack:
@@ -96,7 +96,7 @@ Watched = tuple[list[Vitals], dict[str, Sent]]
 
 
 async def _restarting(member: Child, running: Broker, plan: Plan, progress: Progress) -> Watched:
-    """Watches the first process, and restarts the broker when that has come so far."""
+    """Collect the samples of the first process, and restart the broker at the planned sample counts."""
 
     async def reached(samples: int) -> None:
         progress(f"{samples * plan.sample_every} of {plan.rounds} rounds")
@@ -108,7 +108,7 @@ async def _restarting(member: Child, running: Broker, plan: Plan, progress: Prog
 
 
 async def _watched(member: Child, reached: Callable[[int], Any] | None = None) -> Watched:
-    """The samples of a process, and what it has sent."""
+    """Return the samples of a process and the record of the messages that it sent."""
     samples: list[Vitals] = []
     while (told := await member.hear())["word"] == "vitals":
         samples.append(Vitals(*told["vitals"]))
@@ -118,10 +118,10 @@ async def _watched(member: Child, reached: Callable[[int], Any] | None = None) -
 
 
 async def _settled(members: list[Child], sent: list[dict[str, Sent]]) -> tuple[list[Row], list[dict[str, Any]]]:
-    """The messages by kind, and the processes' counts, as soon as no durable event is missing."""
+    """Wait up to `SETTLE_S` for all durable events, and return the rows by kind and the counts of each process."""
     loop = asyncio.get_running_loop()
     late_s = loop.time() + SETTLE_S
-    await _heard(members)  # now each process has all that was sent to it
+    await _heard(members)  # After this, each process has received everything that was sent to it.
     while True:
         told = await _heard(members)
         rows = _rows(sent, told)
@@ -149,5 +149,5 @@ def _rows(sent: list[dict[str, Sent]], told: list[dict[str, Any]]) -> list[Row]:
         events(DURABLE, *of("durable"), durable=True),
         requests("requests", *of("requests")),
         requests("requests to the failing agent", *of("failing")),
-        requests("answers in parts", *of("parts")),
+        requests("streaming replies", *of("parts")),
     ]

@@ -1,4 +1,4 @@
-"""How often each message has come: one byte each, so that the record itself needs next to no memory. Pure."""
+"""Count how often each message arrived. Each count takes one byte, so the record itself uses very little memory."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ class Marks:
         self._counts: dict[int, bytearray] = {}
 
     def add(self, by: int, number: int) -> None:
-        """One has come."""
+        """Count one arrival of message `number` from the sender `by`."""
         counts = self._counts.setdefault(by, bytearray())
         if number >= len(counts):
             counts.extend(bytes(number + 1 - len(counts)))
         counts[number] = min(MOST, counts[number] + 1)
 
     def told(self) -> dict[str, str]:
-        """All counts, for `read`."""
+        """Return all counts in the format that `read` accepts."""
         return {str(by): counts.hex() for by, counts in self._counts.items()}
 
 

@@ -1,4 +1,4 @@
-"""One process of the soak test: a node with its agents, and what it sends."""
+"""One process of the soak test, which runs a node with its agents and sends messages."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WAIT_S = 300.0
 
 
 async def live(channel: Channel, *, url: str, me: int, plan: dict[str, Any]) -> dict[str, Any]:
-    """Sends as planned, tells its vitals meanwhile, and then what has come, as often as it is asked."""
+    """Send messages as planned and report resource usage. Afterwards, report the received messages on request."""
     planned = Plan(**plan)
     heard = [(kind, Marks()) for kind in ("live", "durable", "requests", "parts")]
     beats, orders, questions, wishes = (marks for _, marks in heard)
@@ -52,7 +52,7 @@ async def live(channel: Channel, *, url: str, me: int, plan: dict[str, Any]) -> 
 
 
 def _counted(node: Node) -> dict[str, int]:
-    """What the node itself has counted."""
+    """Return the node's own counters."""
     statistics = node.statistics()
     return {
         "lost": statistics.lost,

@@ -16,11 +16,11 @@ MIB = 1 << 20
 
 
 def processes(outcome: Outcome, plan: Plan) -> Table:
-    """What each process needs: medians of the second, third and last quarter."""
-    table = Table("process", *Vitals._fields, "grows", title="after the warm-up, in the middle, at the end")
+    """Tabulate the resource usage of each process, as medians of the second, third and last quarter of the run."""
+    table = Table("process", *Vitals._fields, "grows", title="medians after warm-up, mid-run and at the end")
     for number, samples in (*enumerate(outcome.vitals), *sorted(outcome.service_vitals.items())):
         medians = quarters(samples)
-        verdict = ", ".join(grown(medians)) or "no" if plan.tells_growth else "too short to tell"
+        verdict = ", ".join(grown(medians)) or "no" if plan.tells_growth else "run too short"
         table.add_row(str(number), *_columns(medians), verdict)
     return table
 
@@ -32,8 +32,8 @@ def _columns(medians: Sequence[Vitals]) -> Iterator[str]:
 
 
 def messages(outcome: Outcome) -> Table:
-    """What became of the messages of each kind."""
-    table = Table("messages", "sent", "arrived", "errors", "lost", "twice", "as promised")
+    """Tabulate the outcomes of each kind of message."""
+    table = Table("messages", "sent", "arrived", "errors", "lost", "duplicates", "guarantee met")
     for row in outcome.rows:
         numbers = (row.sent, row.arrived, sum(row.errors.values()), row.lost, row.twice)
         table.add_row(row.kind, *(f"{number:,}" for number in numbers), "yes" if row.right else "NO")
@@ -41,18 +41,18 @@ def messages(outcome: Outcome) -> Table:
 
 
 def remarks(outcome: Outcome) -> Iterator[str]:
-    """What belongs to the tables, in lines."""
+    """Yield the lines that are printed below the tables."""
     for row in outcome.rows:
         if ends := {**row.errors, **row.wrong}:
             yield f"{row.kind}: " + ", ".join(f"{count} {name}" for name, count in sorted(ends.items()))
     yield from outcome.service_remarks
     yield f"restarts: {outcome.broker_restarts} of the broker, {outcome.agent_restarts} of the failing agent"
     yield (
-        f"live messages of all kinds, as the nodes count them: {outcome.counted_lost} lost, "
+        f"live messages of all kinds, as counted by the nodes: {outcome.counted_lost} lost, "
         f"{outcome.unconfirmed} more that may not have reached the broker"
     )
 
 
 def wrong(rows: Sequence[Row]) -> bool:
-    """Whether a kind of message did not keep what it promises."""
+    """Whether any kind of message violated its delivery guarantee."""
     return not all(row.right for row in rows)

@@ -1,4 +1,4 @@
-"""Of the messages of each kind: how many arrived, were lost and came twice. Pure."""
+"""Count how many messages of each kind arrived, were lost or were duplicated. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 Heard = Mapping[int, bytes]
-"""How often each message has come to one agent, by its sender and number."""
+"""How often one agent received each message, by sender and message number."""
 
 
 @dataclass(slots=True)
 class Sent:
-    """What became of the messages of one kind that one process has sent.
+    """The outcomes of the messages of one kind that one process sent.
 
     Attributes:
-        count: how many there were, numbered from 0.
-        errors: those that ended in a typed error: the number, and the error's name.
-        wrong: those that ended neither well nor in a typed error: the number, and what happened.
+        count: the number of messages, which are numbered from 0.
+        errors: the message number and the error name of each message that failed with a typed error.
+        wrong: the message number and a description of each message that had a wrong result or an unexpected error.
     """
 
     count: int = 0
@@ -27,17 +27,17 @@ class Sent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """The messages of one kind.
+    """The totals for one kind of message.
 
     Attributes:
-        kind: what they are.
-        sent: how many should have arrived: an event counts once for each agent that hears it.
-        arrived: how many did. Of requests: those with a right answer.
-        errors: how often their senders got which typed error.
-        wrong: how often the call of a sender ended in which other way.
-        lost: neither arrived nor reported by an error.
-        twice: how often one came again.
-        right: whether the kind keeps what it promises.
+        kind: the name of the kind.
+        sent: how many messages should have arrived. An event counts once for each subscribed agent.
+        arrived: how many messages arrived. A request counts if it got the correct reply.
+        errors: how often the senders got each typed error.
+        wrong: how often the senders got each wrong result or unexpected error.
+        lost: how many messages neither arrived nor caused an error.
+        twice: the number of duplicate deliveries.
+        right: whether the delivery guarantee of this kind was met.
     """
 
     kind: str
@@ -51,8 +51,10 @@ class Row:
 
 
 def events(kind: str, sent: Sequence[Sent], heard: Sequence[Heard], *, durable: bool) -> Row:
-    """Events that each agent of `heard` should have got from each process. Durable ones may come twice, and others may
-    be lost."""
+    """Count the events that each agent in `heard` should have received from each process.
+
+    Durable events may be duplicated but not lost. Live events may be lost but not duplicated.
+    """
     due = lost = twice = 0
     for by, each in enumerate(sent):
         failed = {number for number, _ in each.errors}
@@ -68,7 +70,7 @@ def events(kind: str, sent: Sequence[Sent], heard: Sequence[Heard], *, durable: 
 
 
 def requests(kind: str, sent: Sequence[Sent], heard: Sequence[Heard]) -> Row:
-    """Requests, each to one of the agents of `heard`. They have to end, and must not be handled twice."""
+    """Count the requests to the agents in `heard`. Each request must complete, and must not be handled twice."""
     handled = Counter[tuple[int, int]]()
     for one in heard:
         for by in range(len(sent)):

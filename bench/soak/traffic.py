@@ -1,4 +1,4 @@
-"""What a process of the soak test sends, and what becomes of it."""
+"""Send the messages of one soak test process, and record their outcomes."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from .plan import Plan
 from .tally import Sent
 
 TIMEOUT_S = 3.0
-"""Of a request."""
+"""The timeout of a request."""
 STORE_S = 30.0
-"""Within which a durable event must be stored: the broker is up again by then."""
+"""The timeout for storing a durable event. It is long enough for the broker to restart."""
 PATIENCE_S = 60.0
-"""A call that has neither a result nor an error by then never ends."""
+"""A call that has neither returned nor raised after this time is considered to hang."""
 AT_ONCE = 64
-"""Messages of one kind that may be under way. Then the next one waits."""
+"""The maximum number of messages of one kind in flight. Further messages wait."""
 
 Send = Callable[[int], Awaitable[bool]]
-"""Sends the message of that number, and says whether the result is right."""
+"""A function that sends the message with the given number, and returns whether the result is correct."""
 
 
 async def rounds(plan: Plan) -> AsyncIterator[int]:
-    """The number of each round when it is due. One that is late comes at once."""
+    """Yield the number of each round when it is due, or immediately if the round is late."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     for number in range(plan.rounds):
@@ -34,7 +34,7 @@ async def rounds(plan: Plan) -> AsyncIterator[int]:
 
 
 async def sent(plan: Plan, every: int, send: Send) -> Sent:
-    """Sends a message in each round, or in each third, say. Does not wait for its result before the next one."""
+    """Send one message every `every` rounds, without waiting for the result of the previous message."""
     found = Sent()
     places = asyncio.Semaphore(AT_ONCE)
 
@@ -45,7 +45,7 @@ async def sent(plan: Plan, every: int, send: Send) -> Sent:
                     found.wrong.append((number, "a wrong result"))
         except AgentBusError as error:
             found.errors.append((number, type(error).__name__))
-        except Exception as error:  # the run goes on, and tells it at its end
+        except Exception as error:  # The run continues, and reports the error at the end.
             found.wrong.append((number, repr(error)))
         finally:
             places.release()
@@ -60,8 +60,10 @@ async def sent(plan: Plan, every: int, send: Send) -> Sent:
 
 
 def senders(node: Node, me: int, members: int) -> dict[str, tuple[int, Send]]:
-    """For each kind of message, the rounds from one to the next, and how it is sent. Questions and wishes go to each
-    process in turn."""
+    """Return the interval in rounds and the send function for each kind of message.
+
+    Questions and wishes go to each process in turn.
+    """
 
     async def beat(number: int) -> bool:
         await node.publish(Beat(by=me, number=number))
@@ -89,7 +91,10 @@ def senders(node: Node, me: int, members: int) -> dict[str, tuple[int, Send]]:
 
 
 async def meet(node: Node, members: int) -> None:
-    """Returns when each process has got all that this one has sent: what is asked last arrives last."""
+    """Wait until every process has received all messages from this one.
+
+    Messages arrive in order, so the reply to a final request shows that the earlier messages have arrived.
+    """
     for member in range(members):
         while True:
             try:

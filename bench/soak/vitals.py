@@ -1,4 +1,4 @@
-"""What a process needs: memory, descriptors, tasks, threads."""
+"""The resource usage of a process: memory, file descriptors, tasks and threads."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from ..sides.memory_use import resident_bytes
 
 
 class Vitals(NamedTuple):
-    """One look at a process.
+    """One sample of the resource usage of a process.
 
     Attributes:
-        memory: resident, bytes.
-        descriptors: open ones.
-        tasks: those that were there at the look before: a message under way has tasks, too, and on a busy machine many
-            are.
-        threads: of the interpreter and of libraries.
+        memory: the resident set size in bytes.
+        descriptors: the number of open file descriptors.
+        tasks: the number of tasks that already existed at the previous sample. Newer tasks are excluded, because
+            messages in flight also have tasks, and a busy machine has many messages in flight.
+        threads: the number of threads, including those started by libraries.
     """
 
     memory: int
@@ -28,15 +28,15 @@ class Vitals(NamedTuple):
 
 
 class Watch:
-    """Looks at this process from time to time. Linux only."""
+    """Samples the resource usage of this process. Linux only."""
 
     def __init__(self) -> None:
         self._before = WeakSet[asyncio.Task[Any]]()
 
     def look(self) -> Vitals:
-        """What it needs now, after a full collection."""
+        """Return the current resource usage, after a full garbage collection."""
         tasks = asyncio.all_tasks()
         lasting = sum(task in self._before for task in tasks)
         self._before = WeakSet(tasks)
-        descriptors = len(os.listdir("/proc/self/fd")) - 1  # one is of this look
+        descriptors = len(os.listdir("/proc/self/fd")) - 1  # The listing itself opens one descriptor.
         return Vitals(resident_bytes(), descriptors, lasting, len(os.listdir("/proc/self/task")))

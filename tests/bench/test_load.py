@@ -86,11 +86,11 @@ def test_totals_that_do_not_add_up_are_told() -> None:
     result = Result(replace(SHORT, pattern="request"), sent=10, answered=7, received=6, distinct=6, open=1)
     result.failures["Busy"] = 1
     assert result.discrepancies() == [
-        "sent 10, but 9 answered, failed or open",
-        "7 were answered, but only 6 heard",
+        "10 messages were sent, but 9 were answered, failed or are still pending",
+        "7 requests were answered, but only 6 were received",
     ]
     heard_twice = Result(SHORT, sent=10, received=11, distinct=10)
-    assert heard_twice.discrepancies() == ["1 live messages were heard twice"]
+    assert heard_twice.discrepancies() == ["1 live messages were received twice"]
 
 
 def test_lost_events_are_what_was_sent_and_neither_heard_nor_failed() -> None:
@@ -115,7 +115,7 @@ def test_the_command_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFix
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        ("--url memory:// --processes 2", "memory:// is one process"),
+        ("--url memory:// --processes 2", "memory:// works only within one process"),
         ("--url memory:// --agents 0", "agents is 0"),
         ("--url memory:// --duration 0", "duration is 0"),
     ],
@@ -130,7 +130,7 @@ def test_settings_that_cannot_work_are_refused(
 def test_a_file_that_cannot_be_written_is_refused_before_the_test(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         command.main(["--url", "memory://", "--plot", "no/such/page.html"])
-    assert "argument --plot: 'no/such/page.html' is no file" in capsys.readouterr().err
+    assert "argument --plot: 'no/such/page.html' is not a file path" in capsys.readouterr().err
 
 
 def test_the_report_of_an_empty_result_does_not_fail() -> None:

@@ -84,7 +84,7 @@ def test_the_check_fails_when_a_protocol_declares_nobody_failed(
     assert command.main([*arguments, "--check"]) == int(sabotaged)
     (figure,) = json.loads(file.read_text())["figures"]
     verdicts = {line["title"]: line["verdict"] for line in figure["lines"]}
-    assert verdicts["first verdict, median"] == ("missed" if sabotaged else "met")
+    assert verdicts["first detection, median"] == ("missed" if sabotaged else "met")
     assert ("missed" in capsys.readouterr().out) is sabotaged
 
 
@@ -117,14 +117,14 @@ def test_a_sabotaged_arm_misses_its_bar(sabotaged: bool, monkeypatch: pytest.Mon
     if sabotaged:
         monkeypatch.setitem(stress.ARMS, "all", stress.PLAIN)
     verdicts = {line.title: line.verdict for line in stress.run_stress(QUICK)}
-    assert verdicts["FP, share of the reference's"] == ("missed" if sabotaged else "met")
-    assert verdicts["FP, reference arm"] == "met"
+    assert verdicts["FP, relative to plain SWIM"] == ("missed" if sabotaged else "met")
+    assert verdicts["FP, plain SWIM"] == "met"
 
 
 @pytest.mark.usefixtures("small")
 def test_nothing_is_wrong_at_rest() -> None:
     found = values(stress.run_rest(QUICK))
-    assert found["false positives at rest"] == 0
+    assert found["false positives when idle"] == 0
 
 
 def test_traffic_is_constant() -> None:
@@ -156,9 +156,9 @@ def test_an_outage_is_measured_on_a_real_broker(tmp_path: Path, capsys: pytest.C
     file = tmp_path / "found.json"
     assert command.main(["--quick", "--only", "outage", "--json", str(file)]) == 0
     found = found_in(file)
-    assert found["death verdicts, broker killed for 3 s"] == 0
-    assert 0.0 < found["all back after"] < 30.0
-    assert "measuring took" in capsys.readouterr().out
+    assert found["nodes declared failed, broker killed for 3 s"] == 0
+    assert 0.0 < found["time until all nodes have recovered"] < 30.0
+    assert "time taken" in capsys.readouterr().out
 
 
 def test_kills_are_measured_on_real_processes(tmp_path: Path) -> None:
@@ -166,7 +166,7 @@ def test_kills_are_measured_on_real_processes(tmp_path: Path) -> None:
     assert command.main(["--quick", "--only", "kills", "--json", str(file)]) == 0
     found = found_in(file)
     assert found["SIGKILLs"] == 2
-    assert 0.3 < found["first verdict, median"] < 10.0
+    assert 0.3 < found["first detection, median"] < 10.0
 
 
 def found_in(file: Path) -> dict[str, float]:
