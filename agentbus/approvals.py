@@ -137,7 +137,7 @@ class KeepingDesk(Protocol):
 
         Raises:
             Refused: A person rejected the call.
-            DeadlineExceeded: Nobody answered in time.
+            DeadlineExceeded: No approver answered in time.
             Busy: The desk is closed, or too many calls are waiting.
         """
         ...

@@ -62,7 +62,7 @@ async def ask_any(node: Node, targets: set[float]) -> None:
             anyone = await node.request(TargetRequest(), TargetReply)
         except Refused:
             continue
-        print(f"any: somebody answered, and it is one of the targets: {anyone.celsius in targets}")
+        print(f"any: one agent answered, and the reply is one of the targets: {anyone.celsius in targets}")
         return
 
 

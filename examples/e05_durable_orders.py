@@ -88,7 +88,7 @@ async def main(url: str | None) -> None:
             await ledger.fatal_begun.wait()
             clerks[0].kill()
             await clerks[0].wait()
-            print(f"clerk-1 was killed after it began with order {FATAL}; {len(ledger.done)} orders were done")
+            print(f"clerk-1 was killed after it started order {FATAL}; {len(ledger.done)} orders were done")
 
             clerks.append(await start_clerk("clerk-2", url))
             await ledger.all_done.wait()

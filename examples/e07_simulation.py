@@ -49,16 +49,16 @@ async def scenario(sim: Simulation) -> str:
     sim.partition({"a"}, {"b"})
     with suppress(DeadlineExceeded):
         await b.request(TargetRequest(), TargetReply, to="thermostat", timeout_s=1.0)
-        raise AssertionError("nobody can answer from beyond a partition")
+        raise AssertionError("a reply cannot cross a partition")
     await sim.sleep(30.0)
-    assert watchman.alarms <= before + 1, "whoever is cut off hears nothing"
+    assert watchman.alarms <= before + 1, "a node that is cut off receives nothing"
     sim.heal()
 
     sim.crash("a")
     await sim.restart("a")
     sim.link(delay_s=(0.01, 0.05), loss=0.0)
     reply = await b.request(TargetRequest(), TargetReply, to="thermostat", timeout_s=1.0)
-    assert reply.celsius == 21.0, "back, made of the same arguments"
+    assert reply.celsius == 21.0, "the agent was restarted with the same arguments"
     return f"{before} alarms in the first minute, none while cut off, {reply.celsius:g} degrees after the crash"
 
 

@@ -104,7 +104,7 @@ def test_a_behavior(decorator: str, method: str, text: str) -> None:
         ("await node.request('text', Ask, to='shop')", f"write {STRING}(value='text'), or declare"),
         (
             "await node.request(Ask(), to='shop')",
-            "the type of the answer is missing: write request(Ask(...), ReplyType)",
+            "the type of the answer is missing. Write request(Ask(...), ReplyType)",
         ),
         ("await node.request(Shop.tell, 'text')", "write request(Shop.tell, Ask(...))"),
         ("await node.request(Ask(), Ask, to=Shop)", 'write to="shop"'),

@@ -170,7 +170,7 @@ def _unkept(message_id: str, answers: Sequence[SentAnswer]) -> str:
     """Describe a message that no node has stored. Only its responders are known."""
     sender = sender_of(message_id) or ("" if place_of(message_id) != (-1, -1) else "another client")
     to = sender_of(answers[0].id) if len(answers) == 1 else ""
-    return f"a message{f' of {sender}' * bool(sender)}{f' to {to}' * bool(to)} that nobody has kept"
+    return f"a message{f' from {sender}' * bool(sender)}{f' to {to}' * bool(to)} that no node stored"
 
 
 def _ended(message: SentMessage | None, answers: Sequence[SentAnswer]) -> str:

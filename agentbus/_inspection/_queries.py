@@ -97,7 +97,9 @@ class CommandConnection:
             if told.get("Status") == "401" and not reply:
                 raise Unauthorized(told.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
             if told.get("Status") == "503" and not reply:
-                raise NoResponders(f"nobody listens on {subject!r}. Check that the agent is running in this realm")
+                raise NoResponders(
+                    f"there is no subscriber on {subject!r}. Check that the agent is running in this realm"
+                )
             while answer is not None:
                 yield answer
                 answer = await inbox.next(idle_s)

@@ -147,7 +147,7 @@ def bring(cls: type, root: type) -> None:
             function = getattr(member, "__func__", member)
             brought: dict[str, Rpc[Any, Any]] = getattr(function, BRINGS, {}) if inspect.isfunction(function) else {}
             if brought and function is not member:
-                text = f"{cls.__qualname__}: {function.__name__!r} is static: write `async def name(self, ...)`"
+                text = f"{cls.__qualname__}: {function.__name__!r} is static. Write `async def name(self, ...)`"
                 raise DefinitionError(text)
             if isinstance(member, Rpc) and member.spec.meter is not None:
                 brought = dict(member.spec.meter.behaviors)
@@ -204,17 +204,18 @@ def _specs_in(cls: type, member: object) -> tuple[AnySpec, ...]:
     for spec in specs:
         if isinstance(spec, LifespanSpec) and len(specs) > 1:
             raise DefinitionError(
-                f"{cls.__qualname__}: {spec.name!r} is a @lifespan and another behavior: write two methods"
+                f"{cls.__qualname__}: {spec.name!r} is both a @lifespan and another behavior. Write two methods."
             )
         if isinstance(member, staticmethod | classmethod):
-            raise DefinitionError(f"{cls.__qualname__}: {spec.name!r} is static: write `async def name(self, ...)`")
+            raise DefinitionError(f"{cls.__qualname__}: {spec.name!r} is static. Write `async def name(self, ...)`")
         if isinstance(spec, PolicySpec) and not spec.cost:
             raise DefinitionError(
-                f"{cls.__qualname__}: {spec.name!r} bids without a cost: mark a method with `@{spec.name}.cost`"
+                f"{cls.__qualname__}: {spec.name!r} bids without a cost. Mark a method with `@{spec.name}.cost`"
             )
         if spec.name.startswith("__") and not spec.name.endswith("__"):
             raise DefinitionError(
-                f"{cls.__qualname__}: {spec.name!r} begins with two underscores, so Python renames it: use one"
+                f"{cls.__qualname__}: {spec.name!r} starts with two underscores, so Python renames it. "
+                "Use one underscore."
             )
     return specs
 

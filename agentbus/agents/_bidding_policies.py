@@ -250,9 +250,11 @@ class Policy(Rpc[Q, R]):
         spec = cast("PolicySpec", self.spec)
         name = getattr(function, "__name__", "")
         if isinstance(cast("object", function), Rpc) or not callable(function) or not name.isidentifier():
-            raise DefinitionError(f"@{spec.name}.cost: not a method: write `def name(self, job) -> float | None`")
+            raise DefinitionError(f"@{spec.name}.cost: not a method. Write `def name(self, job) -> float | None`")
         if inspect.iscoroutinefunction(function):
-            raise DefinitionError(f"@{spec.name}.cost at {name}: a coroutine: write `def`, without async")
+            raise DefinitionError(
+                f"@{spec.name}.cost at {name}: the method is a coroutine. Write `def`, without async."
+            )
         if name.startswith("__"):
             raise DefinitionError(f"@{spec.name}.cost at {name}: Python mangles this name. Use one underscore.")
         try:

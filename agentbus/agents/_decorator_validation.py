@@ -49,7 +49,7 @@ def check_method(function: Any, decorator: str, arguments: int, write: str) -> s
     """
     name = getattr(function, "__qualname__", repr(function))
     if isinstance(function, Rpc):
-        raise DefinitionError(f"@{decorator} at {function.__name__}: it is an @rpc already: write two methods")
+        raise DefinitionError(f"@{decorator} at {function.__name__}: the method is already an @rpc. Write two methods.")
     generates = inspect.isasyncgenfunction(function)
     if not inspect.iscoroutinefunction(function) and not (generates and decorator in ("rpc", "lifespan")):
         if decorator == "lifespan" and inspect.isasyncgenfunction(getattr(function, "__wrapped__", None)):

@@ -226,7 +226,7 @@ def rpc(
         where = check_method(function, "rpc", 2, "async def name(self, request, ctx) -> Reply")
         parts = inspect.isasyncgenfunction(function)
         if hasattr(function, MARK):
-            raise DefinitionError(f"@rpc at {where}: it is an @on already: write two methods")
+            raise DefinitionError(f"@rpc at {where}: the method is already an @on. Write two methods.")
         check_type(request, f"@rpc at {where}")
         check_type(reply, f"@rpc at {where}")
         if overflow not in ("reject", "drop_oldest"):
@@ -334,6 +334,6 @@ def lifespan(function: S) -> S:
     """
     where = check_method(function, "lifespan", 1, "async def name(self, ctx): open(); yield; close()")
     if hasattr(function, MARK):
-        raise DefinitionError(f"@lifespan at {where}: it is another behavior already: write two methods")
+        raise DefinitionError(f"@lifespan at {where}: the method is already another behavior. Write two methods.")
     add(function, LifespanSpec(name=function.__name__, beside=inspect.iscoroutinefunction(function)))
     return function

@@ -144,7 +144,7 @@ class DelegationMixin(Sender):
         timeout_s = self._timeout_s(deadline_s, "deadline_s")
         check_time_left(full_name(job), self._remaining_s())
         if timeout_s <= 0:
-            raise DeadlineExceeded(f"{full_name(job)}: deadline_s={timeout_s:g} leaves no time: nothing was offered")
+            raise DeadlineExceeded(f"{full_name(job)}: deadline_s={timeout_s:g} leaves no time, so nothing was offered")
         return Delegation(
             self._port(),
             job,

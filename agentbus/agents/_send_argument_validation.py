@@ -150,7 +150,7 @@ def pair_of(what: object, reply: object, verb: str = "request") -> tuple[Message
         raise DefinitionError(f"{what!r} is not a protobuf message: {instead(what)}")
     if isinstance(what, Message) and reply is None:
         name = type(what).__name__
-        raise DefinitionError(f"{verb}: the type of the answer is missing: write {verb}({name}(...), ReplyType)")
+        raise DefinitionError(f"{verb}: the type of the answer is missing. Write {verb}({name}(...), ReplyType)")
     raise DefinitionError(
         f"{verb} takes (message, ReplyType) or (Agent.method, message), "
         f"not ({type(what).__name__}, {getattr(reply, '__name__', type(reply).__name__)})"

@@ -92,7 +92,9 @@ class StreamMixin(DelegationMixin):
         port = self._port()
         if award is not None:
             if to is not None:
-                raise ConfigurationError("stream: award= chooses the agent: write it without to=")
+                raise ConfigurationError(
+                    "stream: award= chooses the agent, so it cannot be combined with to=. Leave out to=."
+                )
             terms.setdefault("deadline_s", timeout_s)
 
             async def delegated() -> tuple[StreamingCall, Deal[Any]]:

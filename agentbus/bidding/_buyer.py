@@ -143,7 +143,7 @@ class Delegation(RequestCall, Generic[R]):
         now = loop.time()
         name = full_name(job)
         self._ended: asyncio.Future[Ended] = loop.create_future()
-        super().__init__(cast("asyncio.Future[Any]", self._ended), f"{name} to whoever bids for it", deadline_s)
+        super().__init__(cast("asyncio.Future[Any]", self._ended), f"{name} to any bidder", deadline_s)
         self._port = port
         self._job = job
         self._name = name

@@ -278,12 +278,14 @@ class Negotiation:
                 if bidder not in self._until:
                     return []
                 self._dead[bidder] = None
-                return self._fell(bidder, NoResponders("it is believed dead"), now)
+                return self._fell(bidder, NoResponders("it was declared dead"), now)
             case Tick():
                 return self._tick(now)
             case Nobody():
                 if self.phase == "bidding" and not self.answered:
-                    return self._end(NoBids("nobody bids for this type: is an agent with a policy for it running?"))
+                    return self._end(
+                        NoBids("no agent bids for this type. Check that an agent with a policy for it is running.")
+                    )
                 return []
             case Withdrawn():
                 return self._end(Refused("the buyer has withdrawn the job"))
@@ -326,9 +328,9 @@ class Negotiation:
         if len(ranked) < wanted:
             few = f"{len(ranked)} bids of at least {wanted}" if ranked else "no bid"
             said = "; ".join(f"{name}: {why}" for name, why in list(self.refusals.items())[:3])
-            nobody = "nobody else answered" if ranked else "nobody answered"
-            nobody += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
-            return self._end(NoBids(f"{few}: {said or nobody}", refusals=self.refusals))
+            silence = "no other agent answered" if ranked else "no agent answered"
+            silence += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
+            return self._end(NoBids(f"{few}: {said or silence}", refusals=self.refusals))
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
@@ -375,7 +377,7 @@ class Negotiation:
         said = "; ".join(f"{name}: {type(error).__name__}: {error}" for name, error in list(self.failures.items())[:3])
         many = f"each of {len(self.failures)} winners failed"
         if self._until or self._done:
-            many = f"{len(self.failures)} of {len(self._accepted)} winners failed, and nobody is left to replace it"
+            many = f"{len(self.failures)} of {len(self._accepted)} winners failed, and no other bidder is left"
         return self._end(AllFailed(f"{many}: {said}", failures=self.failures))
 
     # -- time ------------------------------------------------------------------------------------------------------

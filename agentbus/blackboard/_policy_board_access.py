@@ -151,7 +151,7 @@ def _value(key: str, value: object, most: int) -> Value:
         case bool():
             return value
         case int() if not -MAX_WHOLE <= value <= MAX_WHOLE:
-            raise ValueError(f"blackboard: {key!r}: {value} has more than 64 bits: write it as text")
+            raise ValueError(f"blackboard: {key!r}: {value} has more than 64 bits. Write it as text.")
         case float() if not isfinite(value):
             raise ValueError(f"blackboard: {key!r}: {value} is not a finite number")
         case int() | float():
@@ -160,9 +160,8 @@ def _value(key: str, value: object, most: int) -> Value:
             size = len(value.encode() if isinstance(value, str) else value)
             if size > most:
                 raise PayloadTooLarge(
-                    f"blackboard: {key!r}: the value has {size} bytes, but at most {most} are allowed: "
-                    "put it into a Bucket of agentbus.storage, "
-                    "and its key here"
+                    f"blackboard: {key!r}: the value has {size} bytes, but at most {most} are allowed. "
+                    "Put it into a Bucket of agentbus.storage, and write its key to the board."
                 )
             return value
         case _:

@@ -116,8 +116,8 @@ class GroupKeyring:
             if isinstance(each, KeyOpener) and (key := each.unseal_content_key(lock.group, lock.keys)) is not None:
                 return key
         raise Unauthorized(
-            f"{file} is encrypted for group {lock.group!r}, and nobody on this node was a member when it was added. Let"
-            " a member add it again"
+            f"{file} is encrypted for group {lock.group!r}, and no agent on this node was a member when it was added."
+            " Let a member add it again"
         )
 
 

@@ -66,7 +66,7 @@ def _check_rule(function: Any) -> None:
             f"@on_fault at {name}: takes ({', '.join(signature_of(function).parameters)}): {write}"
         ) from None
     if hasattr(function, _MARK):
-        raise DefinitionError(f"@on_fault at {name}: marked twice: write @on_fault('one', 'other')")
+        raise DefinitionError(f"@on_fault at {name}: the method is marked twice. Write @on_fault('one', 'other')")
 
 
 class Policy:
@@ -151,7 +151,9 @@ def _rules_of(cls: type[Policy]) -> dict[str, str]:
         here: dict[str, str] = {}
         for name, member in vars(base).items():
             if hasattr(getattr(member, "__func__", member), _MARK) and isinstance(member, staticmethod | classmethod):
-                raise DefinitionError(f"{base.__qualname__}.{name}: a rule is a plain method: `def {name}(self, ...)`")
+                raise DefinitionError(
+                    f"{base.__qualname__}.{name}: a rule must be a plain method. Write `def {name}(self, ...)`"
+                )
             for kind in getattr(member, _MARK, ()):
                 if here.setdefault(kind, name) != name:
                     raise DefinitionError(

@@ -176,7 +176,7 @@ class Federation:
         """
         account, settings = self._training.account, self._settings
         if account is None:
-            raise ConfigurationError("epsilon: this federation adds no noise: give it privacy=noise(sigma=...)")
+            raise ConfigurationError("epsilon: this federation adds no noise. Give it privacy=noise(sigma=...)")
         if whole_number("epsilon: rounds", rounds) < 0:
             raise ConfigurationError(f"epsilon: rounds={rounds!r}: use a whole number from 0")
         further = max(0, int(rounds) - self._training.model.identity.rounds)

@@ -92,11 +92,11 @@ class LearnerDiscovery:
             if self._error is not None:
                 raise self._error
             if now - begun_s >= deadline_s:
-                there = ", ".join(awake) or "nobody"
+                there = ", ".join(awake) or "none"
                 raise TooFewReplies(
                     f"federation {self._federation!r}: {len(awake)} of {enough or 1} learners joined in"
-                    f" {deadline_s:.3g} s: {there}: "
-                    f"start them, with federation = {self._federation!r} in their class"
+                    f" {deadline_s:.3g} s ({there}). "
+                    f"Start the others, with federation = {self._federation!r} in their class"
                 )
             self._called.clear()
             wait_s = PAUSE_S if settled or not self.names else max(0.0, self._changed_s + grace_s - now)

@@ -93,7 +93,7 @@ class RoundHandler:
             if self._reply is not None:
                 return self._reply
         if ctx.working or self.fetches:
-            raise Busy(f"{ctx.me!r} still computes for an earlier round")
+            raise Busy(f"{ctx.me!r} is still working on an earlier round")
         computes = request.kind not in (PREPARE, DESCRIBE)
         if computes and request.layout_key and request.layout_key != self._model.key:
             return LearnReply(lacks_layout=True)
@@ -283,4 +283,4 @@ def _metrics(found: Any, what: str) -> dict[str, float]:
     try:
         return {str(name): float(value) for name, value in found.items()}  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
     except (TypeError, ValueError) as error:
-        raise Refused(f"{what}: metrics are numbers: {error}") from None
+        raise Refused(f"{what}: metrics must be numbers ({error})") from None

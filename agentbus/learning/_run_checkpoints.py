@@ -87,7 +87,7 @@ class RunCheckpoints:
         model = replace(model, identity=model.identity.with_call(self._stage.place, call))
         training.claim(model)
         if model.number:
-            self._log.warning("goes on with a run that was not finished", after=model.number)
+            self._log.warning("continues a run that was not finished", after=model.number)
             training.advance(self._stage, model, ended=False)
         if training.account is not None:
             await post.save_account(training.account)  # from here on, a former coordinator cannot release a model
@@ -135,9 +135,7 @@ class RunCheckpoints:
         training, record = self._training, self._post.record
         training.stored_frozen = (0, b"")
         if record.has_progress:
-            self._log.warning(
-                "replaces an interrupted run that another start of this program has begun", after=record.number
-            )
+            self._log.warning("replaces an interrupted run from another start of this program", after=record.number)
         if training.account is not None and record.account is not None:
             for release in (await self._post.account(record.account)).releases:
                 training.account = training.account.plus(release)
@@ -150,7 +148,7 @@ class RunCheckpoints:
         if record.identity is not None and (found := await self._recall(record.identity, record.run)) is not None:
             model = await self._recalled(record.identity, record.number, *found)
         if model is None:
-            self._log.warning("the saved weights are lost and no learner has them, so the run begins again")
+            self._log.warning("the saved weights are lost and no learner has them, so the run starts again")
             model = self._fresh()
         else:
             self._log.warning(

@@ -111,7 +111,7 @@ class WeightServer:
         try:
             data = room(freight.size)
         except (MemoryError, OverflowError, ValueError):
-            raise Refused(f"{freight.size} bytes are too much for this machine") from None
+            raise Refused(f"this machine cannot allocate {freight.size} bytes for the weights") from None
         done = 0
         silent_s = 0.0
         self._fetching += 1
@@ -121,7 +121,9 @@ class WeightServer:
                 silent_s = SILENT_S if came > done else silent_s + SILENT_S
                 done = came
                 if silent_s >= GONE_S:
-                    raise DeadlineExceeded(f"weights of {freight.size:,} bytes stopped coming after {done:,}")
+                    raise DeadlineExceeded(
+                        f"the transfer of the weights stopped after {done:,} of {freight.size:,} bytes"
+                    )
         finally:
             self._fetching -= 1
         if freight.sha256 and sha256(data).digest() != freight.sha256:

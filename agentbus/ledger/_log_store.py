@@ -213,7 +213,7 @@ class InBucket:
         except Conflict:
             if await self.read(path) != content:  # Equal content comes from an earlier attempt of this call.
                 raise LedgerInvalid(
-                    f"record {first} is there already: somebody else writes this log", index=first
+                    f"record {first} already exists, so another process is writing this log", index=first
                 ) from None
 
     async def journal(self) -> list[Batch]:

@@ -173,12 +173,14 @@ class _Audit:
         good = [checkpoint.size for _, checkpoint in others if roots.get(checkpoint.size) == checkpoint.root]
         for name, checkpoint in others:
             if checkpoint.size > own.size:
-                text = f"{name}: it covers {checkpoint.size} records, but the log has {own.size}: it was cut off"
+                text = (
+                    f"{name}: it covers {checkpoint.size} records, but the log has {own.size}, so the log was cut off"
+                )
                 self._find(text, own.size)
             elif roots.get(checkpoint.size) == checkpoint.root:
                 agreed = max(agreed, checkpoint.size)
             elif checkpoint.size == own.size and checkpoint.root != own.root:
-                text = f"{name}: a fork: two checkpoints of {own.size} records with different roots"
+                text = f"{name}: the log has a fork, because two checkpoints of {own.size} records have different roots"
                 self._find(text, max([size for size in good if size < own.size], default=0))
             elif not self._broken_before(checkpoint.size):
                 text = f"{name}: the first {checkpoint.size} records are not those that were cosigned"
@@ -262,7 +264,7 @@ class _Audit:
         while widths.get(number) == WIDTH:
             number += 1
         first = number * WIDTH + widths.get(number, 0)
-        self._find(f"the checkpoint says {size} records, and those from {first} on are missing", first)
+        self._find(f"the checkpoint covers {size} records, but the records from {first} on are missing", first)
         return True
 
     def _differs(self, reader: Reader, now: TileAddress, past: TileAddress) -> int | None:

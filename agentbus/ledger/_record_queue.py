@@ -226,7 +226,7 @@ class RecordQueue:
         if keep is Keep.NOTHING:
             return False
         if not self._add(record.kind, PendingRecord(self._entry, record, payload, keep, written)):
-            raise self.shut or Busy(f"{self._room} records wait to be logged: the log is behind; try again")
+            raise self.shut or Busy(f"{self._room} records are waiting, because the log is behind. Try again later.")
         return True
 
     def take_decision(self, decided: DecisionRecord) -> None:

@@ -108,7 +108,7 @@ class Note:
         text, blank, below = whole.rpartition("\n\n")
         lines = below.split("\n")
         if not blank or lines[-1] or len(lines) > MAX_SIGNATURES or any(c < " " and c != "\n" for c in whole):
-            raise LedgerInvalid("not a signed note: expected a text, an empty line, and signature lines")
+            raise LedgerInvalid("not a signed note: expected the text, an empty line, and signature lines")
         return cls(text + "\n", tuple(NoteSignature.parse(f"{line}\n") for line in lines[:-1]))
 
     def __bytes__(self) -> bytes:

@@ -101,11 +101,13 @@ def _value(text: str, measure: str, number: str, unit: str | None) -> float:
     value = float(number)
     if measure == "rate":
         if unit not in (None, "/s"):
-            raise ValueError(f"{text!r}: a rate is in messages a second: write rate<480")
+            raise ValueError(f"{text!r}: a rate is in messages per second. Write, for example, rate<480")
         return value
     if measure == "errors":
         if unit != "%" and value:
-            raise ValueError(f"{text!r}: errors are a share of the messages: write errors>1%, or errors>0 for any")
+            raise ValueError(
+                f"{text!r}: errors are a share of the messages. Write errors>1%, or errors>0 for any error"
+            )
         return value / 100
     if unit not in _UNITS:
         raise ValueError(f"{text!r} has no unit of time: write {number}ms or {number}s")

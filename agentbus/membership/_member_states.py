@@ -155,7 +155,7 @@ class MemberStates:
             elif word.state is State.FAILED and table and not member.dead:
                 self._look_into(member, word)
             elif member.dead or source == member.name or self._is_believed(member, source):
-                self._die(member, word, now, f"said by {source}")
+                self._die(member, word, now, f"reported by {source}")
             else:  # a single liar must not be able to remove a node
                 if word.state is State.LEFT:
                     member.farewell = word

@@ -283,7 +283,7 @@ class RequestCall:
     def nobody(self, note: str = "") -> None:
         """Handle the broker's "no responders". `note` is appended to the error."""
         hint = "is the agent running in this realm? `agentbus ps` lists the running agents."
-        self.fail(NoResponders(f"nobody answers {self.what}: {hint}{note}"))
+        self.fail(NoResponders(f"no agent answers {self.what}: {hint}{note}"))
 
 
 def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:

@@ -123,7 +123,7 @@ class ApprovalWorker(RequestWorker):
         frame = inbound.frame
         payload = message.SerializeToString(deterministic=True) if inbound.foreign == "json" else frame.payloads[0]
         if len(payload) > MAX_BYTES:
-            text = f"{self._name}: {len(payload)} bytes are more than a person can approve: at most {MAX_BYTES}"
+            text = f"{self._name}: the request has {len(payload)} bytes, but a person can approve at most {MAX_BYTES}"
             raise PayloadTooLarge(text)
         wait_s, limit_ms = None, frame.deadlines_ms[0] if frame.deadlines_ms else 0
         if frame.asking is not None and frame.asking.queue_ms:

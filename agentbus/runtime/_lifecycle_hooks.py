@@ -195,7 +195,7 @@ class LifecycleHooks:
                 async with asyncio.timeout(self._closing_s):
                     await steps.athrow(thrown)
             except StopAsyncIteration:
-                return name, RuntimeError(f"{name} has ended while its agent runs")
+                return name, RuntimeError(f"{name} ended while its agent was running")
             except asyncio.CancelledError as error:
                 thrown = error
             except BaseException as raised:  # a group that contains the cancellation is not an `Exception`
@@ -303,7 +303,7 @@ async def _first(name: str, steps: AsyncGenerator[None]) -> None:
     try:
         await anext(steps)
     except StopAsyncIteration:
-        text = f"{name} ended without its `yield`: a @lifespan yields once, where its agent runs"
+        text = f"{name} ended without its `yield`. A @lifespan must yield once, and its agent runs during that yield."
         raise RuntimeError(text) from None
 
 
@@ -319,4 +319,4 @@ async def _rest(name: str, steps: AsyncGenerator[None]) -> None:
 async def _twice(name: str, steps: AsyncGenerator[None]) -> RuntimeError:
     """Closes a lifespan that has yielded twice, and returns the error to report."""
     await steps.aclose()
-    return RuntimeError(f"{name} yielded twice: a @lifespan yields once, where its agent runs")
+    return RuntimeError(f"{name} yielded twice. A @lifespan must yield once, and its agent runs during that yield.")

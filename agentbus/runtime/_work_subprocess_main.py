@@ -115,7 +115,7 @@ def _answer(payload: bytes, main: dict[str, str], logs: LogForwarder) -> bytes:
     try:
         return pickle.dumps((value, None), pickle.HIGHEST_PROTOCOL)
     except Exception as error:
-        text = f"what {name} returned can't be sent back from its process: {error}: return plain values"
+        text = f"the result of {name} can't be sent back from its process ({error}). Return plain values."
         return _packed(TypeError(text))
 
 

@@ -213,7 +213,7 @@ class Credentials:
         Raises:
             ConfigurationError: The file cannot be used. The message never shows the file's content.
         """
-        text = read_secret(path, "agentbus identity enroll makes one")
+        text = read_secret(path, "create one with agentbus identity enroll")
         wrong = f"{path} holds no enrolled identity. Create one with agentbus identity enroll."
         try:
             told = json.loads(text)

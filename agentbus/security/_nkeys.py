@@ -85,7 +85,7 @@ class KeyPair:
     def from_seed(cls, text: str, kind: Kind = Kind.USER) -> Self:
         """Parse an NKEY seed, such as ``SU...`` for a user. Raises `ConfigurationError`, which never shows the seed."""
         text = text.strip()
-        wrong = f"not a {kind.name.lower()}'s NKEY seed, or mistyped: it begins with S{kind.value}"
+        wrong = f"not a {kind.name.lower()}'s NKEY seed, or mistyped. A valid seed starts with S{kind.value}"
         try:
             prefix, raw = nkeys.decode_seed(text.encode())
             found = cls(bytes(raw), kind)
@@ -102,14 +102,18 @@ class KeyPair:
         try:
             text = read_private(path)
         except OSError as error:
-            raise ConfigurationError(f"no key in {path}: {error.strerror}; agentbus identity new makes one") from None
+            raise ConfigurationError(
+                f"no key in {path}: {error.strerror}; create one with agentbus identity new"
+            ) from None
         except UnicodeDecodeError:
-            raise ConfigurationError(f"no key in {path}: it is not text; agentbus identity new makes one") from None
+            raise ConfigurationError(
+                f"no key in {path}: it is not text; create one with agentbus identity new"
+            ) from None
         if text.lstrip().startswith("{"):  # The file of an enrolled identity also contains its key.
             try:
                 text = str(json.loads(text)["seed"])
             except (ValueError, KeyError, TypeError):
-                raise ConfigurationError(f"{path} holds no key: agentbus identity new makes one") from None
+                raise ConfigurationError(f"{path} holds no key. Create one with agentbus identity new") from None
         try:
             return cls.from_seed(text, kind)
         except ConfigurationError as error:

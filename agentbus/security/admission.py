@@ -191,7 +191,7 @@ class RealmKey:
     def _present(self) -> str:
         secret = self._secret() if callable(self._secret) else self._secret
         if not secret:
-            raise ConfigurationError("RealmKey: the secret is empty: give the realm's join key")
+            raise ConfigurationError("RealmKey: the secret is empty. Give the realm's join key.")
         return secret
 
 
@@ -226,7 +226,7 @@ class Quorum:
             return Admitted()
         have = f"{len(good)} member has" if len(good) == 1 else f"{len(good)} members have"
         return Declined(
-            f"{have} signed for it, and it takes {self._k}. "
+            f"{have} signed for this node, but the quorum is {self._k}. "
             "Run agentbus identity request, and ask members to run agentbus identity vouch."
         )
 
@@ -286,13 +286,13 @@ class Puzzle:
         solution, key, realm = application.solution, application.key, application.realm
         if len(solution) != _STAMP + _MAC + _COUNTER:
             puzzle = Challenge(self.challenge(key, realm, now), self.bits)
-            return Declined(f"solve the puzzle first; it takes some {self.expected_hashes} hashes", puzzle)
+            return Declined(f"solve the puzzle first; it takes about {self.expected_hashes} hashes", puzzle)
         stamp, challenge = solution[:_STAMP], solution[:-_COUNTER]
         if not hmac.compare_digest(self._mac(stamp, key, realm), solution[_STAMP:-_COUNTER]):
             return Declined("this enroller has not issued the puzzle for this key and realm")
         until = int.from_bytes(stamp, "big") / 1000 + self._valid_s
         if now >= until:
-            return Declined(f"the puzzle was good for {self._valid_s:g} s: ask for another")
+            return Declined(f"the puzzle expired after {self._valid_s:g} s. Ask for another.")
         digest = sha256(PUZZLE + realm.encode() + b"\0" + key + solution).digest()
         if int.from_bytes(digest, "big") >> (256 - self.bits):
             return Declined("that does not solve the puzzle")
@@ -362,8 +362,10 @@ class Quota:
             return Admitted()
         if self._beyond == "no vote":
             return Admitted(vote=False)
-        again_s = f": again in {times[0][0] - since:.0f} s" if times else ""
-        return Declined(f"its sponsor has had {len(times)} enrolled within {self._period_s:g} s{again_s}")
+        again_s = f". Try again in {times[0][0] - since:.0f} s" if times else ""
+        return Declined(
+            f"its sponsor has reached the quota, with {len(times)} enrolled within {self._period_s:g} s{again_s}"
+        )
 
     def _has_room(self, sponsor: bytes, since: float) -> bool:
         if sponsor not in self._admitted and len(self._admitted) >= MAX_SPONSORS:

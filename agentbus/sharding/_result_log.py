@@ -62,7 +62,7 @@ class ShardLog:
     """The state of a shard according to its log.
 
     Attributes:
-        claim: The last accepted claim, or None if nobody has held the shard.
+        claim: The last accepted claim, or None if no worker has held the shard.
         links: The live segments, in order.
         last: The sequence number of the last entry, which the next write must expect. Attestations are not entries of
             the log.

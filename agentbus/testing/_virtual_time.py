@@ -47,7 +47,7 @@ _OUTSIDE = {
         "agents reach one another through nodes of `await sim.node(...)`; give anything else to the agent as an "
         "argument",
     ),
-    "a process": ("subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe", "simulate it by an agent"),
+    "a process": ("subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe", "simulate it with an agent"),
 }
 
 

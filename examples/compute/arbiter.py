@@ -73,7 +73,7 @@ class Arbiter(Agent):
                 demand = await _kept(self._demands, contest.demand)
                 usage = await _kept(self._usages, contest.demand)
         except TimeoutError:
-            raise Refused(f"nobody has told of demand {contest.demand!r} and of what was done for it") from None
+            raise Refused(f"the arbiter has not received demand {contest.demand!r} and its usage report") from None
         escrow = EscrowClient(ctx, self._ledger)
         held = await escrow.held(f"{demand.id}-hold")
         if held is None or (held.payer, held.payee, held.state) != (ctx.sender, usage.provider, HoldState.DISPUTED):

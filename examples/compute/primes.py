@@ -53,9 +53,12 @@ def asked(work: str) -> list[int]:
     try:
         found = json_format.Parse(work, Work())
     except json_format.ParseError as error:
-        raise ValueError(f"this is no work that can be done here: {error}") from None
+        raise ValueError(f"the work description is invalid: {error}") from None
     if found.block != BLOCK or not found.numbers:
-        raise ValueError(f"blocks of {found.block} numbers: they have {BLOCK} here, and one block at least")
+        raise ValueError(
+            f"the work needs at least one block of {BLOCK} numbers, "
+            f"but has {len(found.numbers)} blocks of {found.block} numbers"
+        )
     return list(found.numbers)
 
 

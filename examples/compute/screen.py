@@ -36,14 +36,16 @@ def show(console: Console, story: Story) -> None:
             style=None if kind.honest else "red",
         )
     console.print(table)
-    console.print("trust: of all that the providers have; made up: nobody but this table knows", style="dim")
+    console.print(
+        "Trust is a share of all providers' trust. Only this table knows which answers were made up.", style="dim"
+    )
     say = [
         f"{story.false} deliveries had wrong answers, and a sample of {story.sample} caught {story.lost} of them.",
-        f"To be expected were {story.expected:.1f} by 1 - (1 - q)^{story.sample}, {story.exact:.1f} as no answer is "
+        f"The formula 1 - (1 - q)^{story.sample} predicts {story.expected:.1f}, or {story.exact:.1f} if no answer is "
         "drawn twice.",
         f"{story.wrong} of the {story.paid} answers that were paid for are wrong.",
         f"The buyers count {abs(story.off)} primes too {'many' if story.off > 0 else 'few'} in "
-        f"{story.answers * BLOCK / 1e6:.1f} million numbers, those of the deliveries that nobody disputed.",
+        f"{story.answers * BLOCK / 1e6:.1f} million numbers from undisputed deliveries.",
         f"{story.late} offer{'s' * (story.late != 1)} came too late, and was refused."
         if story.late
         else "No offer came too late.",
@@ -54,7 +56,8 @@ def show(console: Console, story: Story) -> None:
         console.print(line, highlight=False)
     if story.conserved:
         console.print(
-            f"the ledger is sound: {len(story.books.transactions)} transactions done again, nothing lost, nothing made",
+            f"the ledger is sound: {len(story.books.transactions)} transactions were replayed, "
+            "and no money was lost or created",
             style="green",
         )
     for problem in story.books.problems:

@@ -54,7 +54,8 @@ async def compare(options: argparse.Namespace, console: Console) -> None:
         highlight=False,
     )
     about = (
-        f"Five clinics learn to tell malignant from benign tumours. {len(trials)} draws of who has which cases; "
+        "Five clinics learn to tell malignant from benign tumours. "
+        f"{len(trials)} random splits of the cases are compared, and "
         "all models are tried on the same 160 other cases. Data: William H. Wolberg, W. Nick Street and Olvi L. "
         "Mangasarian, Breast Cancer Wisconsin (Diagnostic), UCI, doi.org/10.24432/C5DW2B, CC BY 4.0."
     )

@@ -187,7 +187,7 @@ TICK = "async def name(self, ctx) -> None"
         (lambda: on(Reading, mailbox=True)(fresh()), "mailbox=True: use a whole number from 1"),
         (lambda: on(Reading, durable="a", max_deliver=0)(fresh()), "max_deliver=0: use a whole number from 1"),
         (lambda: on(Reading, durable="a", ack_wait_s=0)(fresh()), "ack_wait_s=0: use a number of seconds above 0"),
-        (lambda: on(Reading)(Thermostat.__dict__["tell_target"]), "it is an @rpc already: write two methods"),
+        (lambda: on(Reading)(Thermostat.__dict__["tell_target"]), "the method is already an @rpc. Write two methods"),
         (lambda: rpc(TargetRequest, TargetReply)(plain), f"@rpc at plain: not a coroutine: write `{RPC}`"),
         (lambda: rpc(TargetRequest, TargetReply)(tick), f"write `{RPC}`"),
         (lambda: rpc(int, TargetReply)(fresh()), "@rpc at coroutine: <class 'int'> is not a protobuf message"),
@@ -198,7 +198,7 @@ TICK = "async def name(self, ctx) -> None"
         (lambda: rpc(TargetRequest, TargetReply, middleware=[3])(fresh()), "@rpc at coroutine: 3 is not a middleware"),
         (
             lambda: rpc(TargetRequest, TargetReply)(on(TargetRequest)(fresh())),
-            "it is an @on already: write two methods",
+            "the method is already an @on. Write two methods",
         ),
         (lambda: every(0)(tick), "period_s=0: use a number of seconds above 0"),
         (lambda: every(float("inf"))(tick), "period_s=inf: use a number of seconds above 0"),
@@ -229,7 +229,7 @@ def test_two_answers_to_one_request_type_are_refused() -> None:
 
 
 def test_a_behavior_whose_name_python_mangles_is_refused() -> None:
-    with pytest.raises(DefinitionError, match="'__hear' begins with two underscores"):
+    with pytest.raises(DefinitionError, match="'__hear' starts with two underscores"):
 
         class Hidden(Agent):
             @on(Reading)
@@ -237,7 +237,7 @@ def test_a_behavior_whose_name_python_mangles_is_refused() -> None:
 
 
 def test_a_static_behavior_is_refused() -> None:
-    with pytest.raises(DefinitionError, match="'hear' is static: write `async def name"):
+    with pytest.raises(DefinitionError, match=r"'hear' is static\. Write `async def name"):
 
         class Static(Agent):
             @staticmethod

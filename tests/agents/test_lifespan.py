@@ -50,7 +50,7 @@ def test_both_forms_are_collected_in_order_and_inherited() -> None:
         (lambda: lifespan(without_context), "takes \\(self\\): write `async def"),  # type: ignore
         (lambda: lifespan(asynccontextmanager(generator)), "@asynccontextmanager is not needed"),  # type: ignore
         (lifespan, "write @lifespan without brackets"),  # type: ignore
-        (lambda: lifespan(on_start(nothing)), "another behavior already: write two methods"),
+        (lambda: lifespan(on_start(nothing)), "already another behavior. Write two methods"),
         (lambda: on_start(generator), "it has a `yield`: write @lifespan in place of @on_start"),  # type: ignore
     ],
 )
@@ -61,7 +61,7 @@ def test_wrong_use_fails_at_import_and_says_what_to_write(wrong: Callable[[], ob
 
 
 def test_a_lifespan_is_no_other_behavior_in_whatever_order() -> None:
-    with pytest.raises(DefinitionError, match="'both' is a @lifespan and another behavior: write two methods"):
+    with pytest.raises(DefinitionError, match=r"'both' is both a @lifespan and another behavior\. Write two methods"):
 
         class Both(Agent):
             @on(StringValue)  # type: ignore

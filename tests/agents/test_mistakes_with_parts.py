@@ -56,7 +56,7 @@ VERBS = ("request", "gather", "stream", "stream_all")
     [
         ((Writer.write,), "Writer.write takes google.protobuf.Int64Value, not nothing: write {}(Writer.write, Int64"),
         ((Writer.write, WORD), "not StringValue: write {}(Writer.write, Int64Value(...))"),
-        ((COUNT,), "{}: the type of the answer is missing: write {}(Int64Value(...), ReplyType)"),
+        ((COUNT,), "{}: the type of the answer is missing. Write {}(Int64Value(...), ReplyType)"),
         ((Int64Value, StringValue), "{} takes (message, ReplyType) or (Agent.method, message), not ("),
     ],
 )
@@ -75,7 +75,7 @@ async def test_a_missing_argument_is_named_with_the_method_that_was_called(
         ({"to": "writer", "idle": 5}, "unknown argument idle: did you mean 'idle_s'?"),
         ({"to": "writer", "zebra": 5}, "unknown argument zebra: use award, budget, idle_s, timeout_s, to"),
         ({"to": "writer", "deadline_s": 5}, "deadline_s= is only for jobs. Add award=lowest_bid()"),
-        ({"to": "writer", "award": lowest_bid()}, "award= chooses the agent: write it without to="),
+        ({"to": "writer", "award": lowest_bid()}, "award= chooses the agent, so it cannot be combined with to="),
     ],
 )
 async def test_an_unknown_argument_of_stream_is_named(words: dict[str, Any], text: str) -> None:

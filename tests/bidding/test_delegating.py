@@ -259,7 +259,7 @@ async def test_the_queue_is_part_of_the_cost(url: str) -> None:
 
 async def test_a_job_that_nobody_has_a_policy_for_fails_at_once(url: str) -> None:
     async with town(url) as (buyer, _there):
-        with pytest.raises(NoBids, match="nobody bids for this type"):
+        with pytest.raises(NoBids, match="no agent bids for this type"):
             await buyer.delegate(Delivery(), Receipt, bid_window_s=60.0, deadline_s=60.0)
 
 

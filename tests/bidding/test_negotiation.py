@@ -102,7 +102,7 @@ def test_a_job_that_nobody_can_do() -> None:
     assert isinstance(ended(negotiation().handle(Nobody(), 100.0)), NoBids)
     silence = ended(negotiation().handle(Tick(), 101.0))
     assert isinstance(silence, NoBids)
-    assert "nobody answered within 1 s. Increase bid_window_s=" in str(silence)
+    assert "no agent answered within 1 s. Increase bid_window_s=" in str(silence)
     job = negotiation("a", "b")
     job.handle(Declined("a", Refused("can't")), 100.0)
     error = ended(job.handle(Declined("b", SchemaMismatch("not understood")), 100.0))
@@ -238,7 +238,7 @@ def test_when_too_few_are_left_it_says_how_many_were_wanted() -> None:
     offer(job, a=1.0, b=2.0)
     effects = job.handle(Fell("b", Refused("a flat tyre")), 100.1)
     assert Cancel("a") in effects
-    assert "1 of 2 winners failed, and nobody is left to replace it: b: Refused: a flat tyre" in str(ended(effects))
+    assert "1 of 2 winners failed, and no other bidder is left: b: Refused: a flat tyre" in str(ended(effects))
 
 
 def test_when_all_have_failed_each_ones_reason_is_told() -> None:
@@ -272,7 +272,7 @@ def test_every_waits_for_so_many_and_replaces_each() -> None:
     few = negotiation("a", rule=every(2))
     effects = offer(few, a=1.0)
     assert effects[0] == Reject(("a",), None)
-    assert "1 bids of at least 2: nobody else answered" in str(ended(effects))
+    assert "1 bids of at least 2: no other agent answered" in str(ended(effects))
 
 
 def test_bidding_leaves_half_of_the_deadline_for_the_job() -> None:

@@ -135,7 +135,7 @@ def test_a_log_that_was_cut_off_is_found_with_what_a_witness_holds(
     held = folder.parent / "held"
     status, out, _ = audit(capsys, "verify", short, "--key", LOG_KEY, "--checkpoint", held)
     assert status == 1
-    assert "the log has 150: it was cut off" in out
+    assert "the log has 150, so the log was cut off" in out
     assert out.splitlines()[-1] == "first broken record: 150"
 
 
@@ -144,7 +144,7 @@ def test_many_findings_are_not_all_listed(folder: Path, capsys: pytest.CaptureFi
     tile.write_bytes(bytes(each ^ 1 for each in tile.read_bytes()))
     status, out, _ = audit(capsys, "verify", folder)
     assert status == 1
-    assert out.splitlines()[-1] == "wrong: and 236 things more"
+    assert out.splitlines()[-1] == "wrong: and 236 more findings"
 
 
 def test_a_proof_can_be_checked_by_others(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:

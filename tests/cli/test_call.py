@@ -146,7 +146,7 @@ async def test_a_descriptor_set_is_enough(server: NatsServer, realm: str, tmp_pa
         (("breaker", "TargetRequest"), 1, "error: HandlerFailed: ValueError: absolute zero, or \\x1b[31mso\n"),
         (("slow", "TargetRequest", "--timeout", "1"), 1, "error: DeadlineExceeded: no answer on "),
         (("hut", "TargetRequest"), 1, "error: NoResponders: no agent 'hut' in realm"),
-        (("hut", TYPE), 1, "error: NoResponders: nobody listens on "),
+        (("hut", TYPE), 1, "error: NoResponders: there is no subscriber on "),
         (("hall", "Reading"), 1, f"error: AgentNotFound: no type 'Reading': agent 'hall' answers {TYPE}\n"),
         (("--any", "Alarm"), 1, "error: AgentNotFound: no type 'Alarm': the agents of realm "),
         (("a b", "TargetRequest"), 1, "error: SubjectError: agent 'a b' is not allowed"),
@@ -154,7 +154,7 @@ async def test_a_descriptor_set_is_enough(server: NatsServer, realm: str, tmp_pa
         (("hall", "TargetRequest", "{"), 2, "error: not JSON: "),
         (("hall", "TargetRequest", "[" * 100_000), 2, "error: the JSON is nested too deeply"),
         (("hall", "TargetRequest", '{"a": 1}', *TYPES), 2, f"error: not of type {TYPE}: "),
-        (("hall", "TargetRequest", "[]"), 2, f"error: not of type {TYPE}: a message is an object: write "),
+        (("hall", "TargetRequest", "[]"), 2, f"error: not of type {TYPE}: a message must be a JSON object: write "),
         (("hall",), 2, "error: wrong number of arguments. Write agentbus call AGENT TYPE [JSON]"),
         (("--any", "a", "b", "c"), 2, "error: wrong number of arguments. Write agentbus call --any TYPE [JSON]"),
         (("hall", "TargetRequest", "--import", "no_such"), 1, "error: AgentNotFound: no module 'no_such'"),
@@ -302,11 +302,11 @@ async def test_an_answer_that_nobody_reads_in_time_is_cut_off_with_an_error(monk
 
 async def test_a_realm_that_is_wrong_is_told_from_an_agent_that_is(server: NatsServer, realm: str, node: Node) -> None:
     ended = await call(server, f"{realm}b", "hall", "TargetRequest")
-    assert f"no agent 'hall' in realm '{realm}b': there is nobody; one is in realm {realm}\n" in ended.err
+    assert f"no agent 'hall' in realm '{realm}b': there is no other agent; one is in realm {realm}\n" in ended.err
     ended = await call(server, f"{realm}b", "hut", "TargetRequest")
-    assert "there is nobody: start it with `agentbus run`, or check --url and --realm\n" in ended.err
+    assert "there is no other agent: start it with `agentbus run`, or check --url and --realm\n" in ended.err
     ended = await call(server, f"{realm}b", "--any", "TargetRequest")
-    assert f"nobody is in realm '{realm}b': is --realm right?\n" in ended.err
+    assert f"no agent is running in realm '{realm}b'. Check --realm.\n" in ended.err
 
 
 async def test_a_service_of_another_framework_is_asked_on_its_own_subject(server: NatsServer, realm: str) -> None:

@@ -106,11 +106,11 @@ def test_messages_that_nobody_has_kept_are_known_by_their_ids() -> None:
     for wanted in (own(1), own(2), own(3)):
         chain, _ = explored(wanted, {"n1": causes})
         assert [line.replace(" <--", "") for line in drawn(chain)] == [
-            "a message of a that nobody has kept | ",
+            "a message from a that no node stored | ",
             "├─ a asks b: t.Ask | none known",
-            "├─ a message of a that nobody has kept | ",
+            "├─ a message from a that no node stored | ",
             "│  └─ a asks b: t.Ask | none known",
-            "└─ a message of another client that nobody has kept | ",
+            "└─ a message from another client that no node stored | ",
             "   └─ a asks b: t.Ask | none known",
         ]
     first, *_ = records(chain, CauseTree(chain))
@@ -125,7 +125,7 @@ def test_of_a_message_whose_sender_has_ended_its_answers_and_what_it_caused_are_
     answered(causes, 7, 12)
     led = Frame("t.Ask", "b", NODE + 1, 2, 20, 5000, [b""], [500], [], [], causes=[(Cause(own(1), own(1)), 1)])
     causes.sent("r.to.c.t-Ask", led)
-    lines = ["a message of a to b that nobody has kept <-- | Busy: later", "└─ b asks c: t.Ask | none known"]
+    lines = ["a message from a to b that no node stored <-- | Busy: later", "└─ b asks c: t.Ask | none known"]
     for wanted in (own(1), f"b:{NODE + 1}:11"):
         chain, rounds = explored(wanted, {"n1": causes})
         assert drawn(chain) == lines
@@ -136,9 +136,9 @@ def test_of_a_message_whose_sender_has_ended_its_answers_and_what_it_caused_are_
     below, _ = explored(f"b:{NODE + 1}:20", {"n1": causes})
     assert drawn(below) == [lines[0].replace(" <--", ""), lines[1].replace(" |", " <-- |")]
     alone, _ = explored(own(7), {"n1": causes})
-    assert drawn(alone) == ["a message of a to b that nobody has kept <-- | answered"]
+    assert drawn(alone) == ["a message from a to b that no node stored <-- | answered"]
     nameless, _ = explored(f"b:{NODE + 1}:12", {"n1": causes})
-    assert drawn(nameless) == ["a message to b that nobody has kept <-- | answered"]
+    assert drawn(nameless) == ["a message to b that no node stored <-- | answered"]
 
 
 def test_a_requester_that_has_stopped_waiting_is_told_from_an_answer() -> None:

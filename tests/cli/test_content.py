@@ -96,7 +96,7 @@ async def test_a_file_is_replaced_only_if_it_was_named(shell: Shell) -> None:
     (shell.folder / "-rf").write_text("mine")
     refused = await shell.run("get", f"{cid}/-rf")
     assert refused.status == 1
-    assert "-rf is there already: name the new file or folder with -o" in refused.err
+    assert "-rf already exists. Name the new file or folder with -o" in refused.err
     assert (shell.folder / "-rf").read_text() == "mine"
     await shell.told("get", f"{cid}/-rf", "-o", "./-rf")
     assert (shell.folder / "-rf").read_text() == "-rf"

@@ -224,11 +224,15 @@ def test_rotating_changes_the_key_that_issues(realm: str, tmp_path: Path, capsys
     [
         (["identity", "enroll", "x", "--node", "n"], 2, "either --realm-dir to enroll locally, or --joiner"),
         (["identity", "enroll", "x", "--node", "n", "--joiner", "y"], 1, "can't read y"),
-        (["identity", "enroll", "x", "--node", "n", "--realm-dir", "nowhere"], 1, "agentbus realm init makes a realm"),
-        (["identity", "show", "nowhere"], 1, "agentbus identity new makes one"),
-        (["identity", "rotate", "nowhere"], 1, "agentbus identity enroll makes one"),
-        (["ps", "--identity", "nowhere"], 1, "agentbus identity enroll makes one"),
-        (["realm", "push", "nowhere"], 1, "agentbus realm init makes a realm"),
+        (
+            ["identity", "enroll", "x", "--node", "n", "--realm-dir", "nowhere"],
+            1,
+            "create a realm with agentbus realm init",
+        ),
+        (["identity", "show", "nowhere"], 1, "create one with agentbus identity new"),
+        (["identity", "rotate", "nowhere"], 1, "create one with agentbus identity enroll"),
+        (["ps", "--identity", "nowhere"], 1, "create one with agentbus identity enroll"),
+        (["realm", "push", "nowhere"], 1, "create a realm with agentbus realm init"),
         (["server", "--secure", "--show-credentials"], 2, "uses no password"),
     ],
 )
@@ -252,15 +256,15 @@ def test_the_servers_of_a_realm_that_is_down(realm: str, capsys: pytest.CaptureF
 def test_without_the_operators_keys(realm: str, capsys: pytest.CaptureFixture[str]) -> None:
     before = (Path(realm) / "enroller" / "roles" / "agent.nk").read_text()
     (Path(realm) / "offline").rename(Path(realm) / "elsewhere")
-    assert "bring it back for this command" in failure(capsys, "realm", "rotate", realm, "agent", "--no-push")
+    assert "needs the offline keys, so bring it back" in failure(capsys, "realm", "rotate", realm, "agent", "--no-push")
     assert (Path(realm) / "enroller" / "roles" / "agent.nk").read_text() == before
 
 
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (["--admit", "friendship"], "use join-key, quorum:K or puzzle:BITS"),
-        (["--admit", "quorum:0"], "admits nobody"),
+        (["--admit", "friendship"], "Use join-key, quorum:K or puzzle:BITS"),
+        (["--admit", "quorum:0"], "is not a valid admission rule"),
         (["--admit", "quorum:1", "--admit", "quorum:2"], "each rule only once"),
         (["--admit", "puzzle:25"], "24 bits at most"),
         (["--quota", "many"], "is not a quota"),

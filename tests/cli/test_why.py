@@ -154,7 +154,7 @@ async def test_the_note_of_a_scripts_last_error_leads_to_what_others_know(server
     assert (table.status, table.err) == (0, "")
     _, *rows = table.out.splitlines()
     assert rows[0].split("  ")[-1] == "HandlerFailed: ValueError: no such room"
-    assert "a message of script to weak that nobody has kept <--" in rows[0]
+    assert "a message from script to weak that no node stored <--" in rows[0]
     assert "└─ weak asks last: examples.climate.v1.TargetRequest" in rows[1]
     assert (asked["id"], asked["known"], led["cause"], led["node"]) == (words[1], False, words[1], "n1")
     assert [(each["agent"], each["error"]) for each in asked["answers"]] == [
@@ -213,7 +213,7 @@ async def test_live_events_are_in_the_tree_where_an_audit_log_runs(
             await until(lambda: ear.heard)
             told.append((await agentbus("why", ear.heard, *where)).out.splitlines())
     unknown, known = told
-    assert "a message of desk that nobody has kept <--" in unknown[1]
+    assert "a message from desk that no node stored <--" in unknown[1]
     assert "audited publishes examples.climate.v1.Reading to hall <--" in known[1]
     for _, _, asked in told:
         assert "└─ ear asks last: examples.climate.v1.TargetRequest" in asked

@@ -24,7 +24,7 @@ from agentbus.security.sealing import GroupKeeper, GroupMember
 URL = "memory://groups"
 PAIRS = {name: KeyPair.create() for name in ("boss", "anna", "bert", "carl")}
 DATA = os.urandom(2_500_000)
-CLOSED = "encrypted for group 'finance', and nobody on this node was a member"
+CLOSED = "encrypted for group 'finance', and no agent on this node was a member"
 
 
 class Company:

@@ -48,7 +48,7 @@ def test_what_is_no_saved_state_is_refused() -> None:
     scoring.step(state, pack(0, 2, records(300)))
     saved = scoring.snapshot(state)
     for bad in (b"", saved[:9], saved[:-1], b"HST2" + saved[4:], saved[:4] + b"\xff" * 7 + saved[11:]):
-        with pytest.raises(ValueError, match="no saved state"):
+        with pytest.raises(ValueError, match="invalid saved state"):
             scoring.restore(bad)
 
 
@@ -58,9 +58,9 @@ def test_a_batch_is_what_was_packed() -> None:
     assert (unpacked.first, unpacked.shard) == (7, 3)
     assert (unpacked.records == rows).all()
     for bad in (b"", b"x" * 20, pack(7, 3, rows)[:-8], pack(7, 3, rows[:0])):
-        with pytest.raises(ValueError, match="no batch"):
+        with pytest.raises(ValueError, match="invalid batch"):
             unpack(bad)
-    with pytest.raises(ValueError, match="3 values a record, not 2"):
+    with pytest.raises(ValueError, match="3 values per record, not 2"):
         Scoring(2).step(Scoring(2).begin(0), pack(7, 3, rows))
 
 

@@ -47,7 +47,7 @@ def test_a_compressed_file(tmp_path: Path) -> None:
         ('a,b\n"1\n",2\n3\n', None, "mine.csv, line 4: 1 values, but the header names 2 columns"),
         ("a,b\n1,7\n", "b", "mine.csv, line 2: the label 'b' is '7': use 0 or 1"),
         ("a,b\n1,2\n", "c", "mine.csv, line 1: no column 'c' for the labels; there are a, b"),
-        ("b\n1\n", "b", "mine.csv, line 1: no column but the labels'"),
+        ("b\n1\n", "b", "mine.csv, line 1: the only column is the label column"),
         ("a,b\n", None, "mine.csv: no records below the header"),
         ("", None, "mine.csv: empty; the first line must name the columns"),
         ("1,2\n3,4\n", None, "mine.csv, line 1: '1,2' are numbers; the first line must name the columns"),

@@ -41,7 +41,7 @@ def test_all_is_well() -> None:
     [
         ({"scored_by": np.array([0, -1, 1, 0]), "counts": {"a": 2, "b": 1}}, "1 records have no score, the first is 1"),
         ({"total": 5}, "the desk knows 4 records of 5"),
-        ({"counts": {"a": 3, "b": 1}}, "a is said to have scored 3 records, but 2 bear its name"),
+        ({"counts": {"a": 3, "b": 1}}, "a reports that it scored 3 records, but 2 are stored under its name"),
         ({"counts": {"a": 2, "b": 3}}, "totals add up to 5, not 4"),
         ({"conflicts": 2}, "2 records were given two different scores"),
         ({"scores": np.array([0.0, 0.5, float("nan"), 0.2])}, "1 scores are outside 0 to 1, the first is record 2's"),

@@ -83,10 +83,10 @@ def test_work_and_answers_are_read_back() -> None:
     assert asked(described([3, 1, 4])) == [3, 1, 4]
     assert answers(evidence([15, 92])) == [15, 92]
     assert answers(b"\xff\xff") == []
-    with pytest.raises(ValueError, match="no work that can be done here"):
+    with pytest.raises(ValueError, match="the work description is invalid"):
         asked("primes, please")
     for wrong in ("{}", '{"block": 7, "numbers": [1]}', f'{{"block": {BLOCK}}}'):
-        with pytest.raises(ValueError, match="they have 10000 here, and one block at least"):
+        with pytest.raises(ValueError, match="needs at least one block of 10000 numbers"):
             asked(wrong)
 
 
@@ -313,7 +313,7 @@ async def test_the_arbiter_believes_the_ledger_and_not_a_tale(monkeypatch: pytes
             await escrow[name].open(f"{name}-opens", name)
         await escrow[BANK].transfer("funds", BANK, lab, 100)
         demand = demanded("d", lab)
-        with pytest.raises(Refused, match="nobody has told of demand 'd'"):
+        with pytest.raises(Refused, match="the arbiter has not received demand 'd'"):
             await buyer.request(encode(Contest(demand="d", by=lab)), words.Ruling, to=ARBITER)
         await buyer.publish(encode(demand))
         await escrow[lab].hold("d-hold", lab, "ada", 10, for_s=9, arbiter=ARBITER)
@@ -351,7 +351,7 @@ def test_what_it_prints_writes_and_draws(tmp_path: Path, capsys: pytest.CaptureF
         assert name in drawn
         assert f"{account['income'] / 100:.2f}" in out
         assert f"{account['income'] / 100:.2f}" in drawn
-    assert f"To be expected were {figures['expected']:.1f} by" in out
+    assert f"predicts {figures['expected']:.1f}, or" in out
     paid = sum(account["paid"] for account in figures["providers"].values())
     assert f"{figures['wrong']} of the {paid} answers that were paid for are wrong" in out
     assert "the ledger is sound" in out

@@ -67,7 +67,7 @@ def test_requests(tmp_path: Path, broker: NatsServer) -> None:
         "gather: porch failed: Refused: my dial is frozen",
         "porch: Refused, a retry will not help",
         "garage: NoResponders, a retry may help",
-        "any: somebody answered, and it is one of the targets: True",
+        "any: one agent answered, and the reply is one of the targets: True",
     ]
 
 
@@ -82,7 +82,7 @@ def test_work_queue(tmp_path: Path, broker: NatsServer) -> None:
 def test_durable_orders(tmp_path: Path, broker: NatsServer) -> None:
     stored, killed, count = lines(run("examples.e05_durable_orders", home=tmp_path, url=broker.url))
     assert stored == "20 orders are stored"
-    done = re.fullmatch(r"clerk-1 was killed after it began with order 7; (\d+) orders were done", killed)
+    done = re.fullmatch(r"clerk-1 was killed after it started order 7; (\d+) orders were done", killed)
     assert done is not None
     assert int(done[1]) < 20
     again = re.fullmatch(r"20 of 20 orders are done, (\d+) of them at a second attempt", count)

@@ -134,7 +134,7 @@ def test_learner_stops_when_its_result_is_not_wanted():
         (lambda: prepared(GaussianNB(), 2, [0, 1]), r"GaussianNB can't be averaged: use one of SGDClassifier, .*MLPC"),
         (lambda: prepared(LogisticRegressionCV(), 2, [0, 1]), "Use LogisticRegression with a fixed C"),
         (lambda: prepared(LogisticRegression(), 2), r"name all labels.*classes="),
-        (lambda: prepared(SGDClassifier(average=True), 2, [0, 1]), "leave average out"),
+        (lambda: prepared(SGDClassifier(average=True), 2, [0, 1]), "Leave out average="),
         (lambda: get_weights(SGDClassifier()), r"no weights yet: use prepared"),
         (lambda: set_weights(prepared(SGDRegressor(), 2), [np.zeros(3), np.zeros(1)]), r"shapes \[\(2,\), \(1,\)\]"),
         (lambda: SklearnLearner(SGDClassifier(), [[1.0]], ["b"], classes=["a", "c"]), r"classes lacks: \['b'\]"),

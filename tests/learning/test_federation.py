@@ -142,7 +142,7 @@ def test_learners_of_another_federation_are_not_asked():
 
 def test_nobody_there_is_an_error_that_says_what_to_start():
     with pytest.raises(
-        TooFewReplies, match="0 of 2 learners joined in 3 s: nobody: start them, with federation = 'toys'"
+        TooFewReplies, match=r"0 of 2 learners joined in 3 s \(none\). Start the others, with federation = 'toys'"
     ):
         trained({}, enough=2, deadline_s=3.0)
 

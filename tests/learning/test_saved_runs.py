@@ -372,7 +372,7 @@ def test_run_without_an_identity_continues_with_an_infinite_epsilon():
     [
         (Judges, True, [3, 4], "continues with the learners' copy"),
         (Adds, True, [2, 3, 4], "continues with the learners' copy"),
-        (Judges, False, [1, 2, 3, 4], "begins again"),
+        (Judges, False, [1, 2, 3, 4], "starts again"),
     ],
 )
 async def test_coordinator_on_a_new_disk(learner, survives, expected, warning, tmp_path, caplog):

@@ -155,7 +155,7 @@ def test_what_finds_no_room_is_counted_and_the_log_says_so() -> None:
     record = Record(at_us=1, kind=Kind.DONE, agent="a", type="t")
     for _ in range(3):
         assert queue.put(record)
-    with pytest.raises(Busy, match="3 records wait"):
+    with pytest.raises(Busy, match="3 records are waiting"):
         queue.put(record)
     queue.take_sent("s", Frame("t", "a", 1, 0, 1, 5, [b"1", b"2"], [], [], []))
     assert queue.lost == 3

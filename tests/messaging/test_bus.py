@@ -612,7 +612,7 @@ async def test_plain_requests_are_answered_by_who_knows_nothing_of_frames() -> N
             await a.ask(subject="legacy.target", plain=True)
         with pytest.raises(SchemaMismatch, match="can't be parsed"):
             await a.ask(subject="legacy.target", plain=True)
-        with pytest.raises(NoResponders, match="nobody answers"):
+        with pytest.raises(NoResponders, match="no agent answers"):
             await a.ask(subject="legacy.nobody", plain=True)
 
 

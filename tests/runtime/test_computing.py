@@ -83,7 +83,7 @@ async def test_contextvars_are_copied_into_the_thread(url: str) -> None:
         (9.0, (), False, "not a float: write `ctx.work"),
         (lambda: 1, (), True, "<lambda> can't be sent to a process: .*: give .* a function from the top of a module"),
         (functions.square, (threading.Lock(),), True, "square can't be sent to a process: .*lock"),
-        (functions.a_lock, (), True, "what a_lock returned can't be sent back .*: return plain values"),
+        (functions.a_lock, (), True, "the result of a_lock can't be sent back .* Return plain values"),
     ],
 )
 async def test_what_cannot_run_is_told_at_once(

@@ -213,7 +213,8 @@ def test_lifespans_that_end_badly_are_reported_and_the_others_end() -> None:
 
     assert failures(simulated(scenario)) == {
         "hangs": f"TimeoutError: not done within {HOOK_S:g} s",
-        "yields_twice": "RuntimeError: yields_twice yielded twice: a @lifespan yields once, where its agent runs",
+        "yields_twice": "RuntimeError: yields_twice yielded twice. A @lifespan must yield once, "
+        "and its agent runs during that yield.",
         "raises": "ValueError: lost",
     }
     assert said == ONE_LIFE

@@ -428,7 +428,7 @@ async def test_a_job_is_done_when_the_winner_has_ended_its_answer(url: str) -> N
 async def test_wrong_arguments_are_told_at_once(url: str) -> None:
     async with Node(url, agents=[Writer()]) as node:
         for words, text in (
-            ({"award": lowest_bid(), "to": "writer"}, "without to="),
+            ({"award": lowest_bid(), "to": "writer"}, "Leave out to="),
             ({"value": 3.0}, "award="),
             ({"award": lowest_bid(), "price": 3.0}, "price: use bid_window_s"),
             ({"idle_s": 0}, "idle_s=0"),

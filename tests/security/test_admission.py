@@ -84,7 +84,7 @@ def test_a_quorum_counts_no_stranger_no_forgery_and_not_the_applicant() -> None:
     ]
     for extra in others:
         told = reason(Quorum(3, KEYS), replace(asked, vouchers=(*good, extra)))
-        assert told.startswith("2 members have signed for it, and it takes 3. ")
+        assert told.startswith("2 members have signed for this node, but the quorum is 3. ")
     itself = vouch(pair(100), asked.body, UNTIL)
     assert "2 members" in reason(Quorum(3, [*KEYS, asked.key]), replace(asked, vouchers=(*good, itself)))
     many = tuple(vouch(pair(77), asked.body, UNTIL) for _ in range(64))
@@ -127,7 +127,7 @@ def test_a_puzzle_is_solved_once_in_time_for_one_key() -> None:
     assert "has not issued the puzzle" in reason(puzzle, replace(solved, key=pair(5).key), 1001.0)
     assert "has not issued the puzzle" in reason(puzzle, replace(solved, realm="other"), 1001.0)
     assert "has not issued the puzzle" in reason(Puzzle(8, b"t" * 16), solved, 1001.0)
-    assert "good for 60 s" in reason(puzzle, solved, 1060.0)
+    assert "expired after 60 s" in reason(puzzle, solved, 1060.0)
     assert puzzle.decide(solved, 1001.0) == Admitted()
     assert "has been used" in reason(puzzle, solved, 1002.0)
 
@@ -172,7 +172,7 @@ def test_a_quota_is_of_a_sponsor_and_a_period() -> None:
         Declined,
         Declined,
     ]
-    assert "2 enrolled within 60 s: again in 57 s" in reason(quota, sponsored(9, MEMBERS[0]), 3.0)
+    assert "2 enrolled within 60 s. Try again in 57 s" in reason(quota, sponsored(9, MEMBERS[0]), 3.0)
     assert quota.decide(sponsored(10, MEMBERS[1]), 3.0) == Admitted()
     assert quota.decide(sponsored(11, MEMBERS[0]), 60.5) == Admitted()
 
@@ -184,7 +184,7 @@ def test_a_key_that_comes_again_counts_once_and_what_was_counted_can_be_kept() -
     assert quota.decide(sponsored(202, MEMBERS[0]), 3.0) == Admitted()
     later = Quota(2, 60.0)
     later.recall(quota.kept())
-    assert "2 enrolled within 60 s: again in 56 s" in reason(later, sponsored(203, MEMBERS[0]), 4.0)
+    assert "2 enrolled within 60 s. Try again in 56 s" in reason(later, sponsored(203, MEMBERS[0]), 4.0)
     assert later.decide(sponsored(203, MEMBERS[0]), 60.0) == Admitted()
     assert [*quotas(AllOf(Probation(1.0), AllOf(later)))] == [later]
 

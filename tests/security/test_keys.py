@@ -62,7 +62,7 @@ def test_a_mistyped_seed_is_refused_and_not_shown(position: int) -> None:
     "text", ["", "S", "SU", "SUAA", "nonsense", "\x00", "ü" * 58, KeyPair(SEED, Kind.ACCOUNT).reveal_seed()]
 )
 def test_what_is_no_users_seed_is_refused(text: str) -> None:
-    with pytest.raises(ConfigurationError, match="begins with SU"):
+    with pytest.raises(ConfigurationError, match="starts with SU"):
         KeyPair.from_seed(text)
 
 

@@ -241,7 +241,7 @@ def test_a_turn_that_nobody_has_begun_is_not_found() -> None:
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("one")
         async with node.follow("one:1:1", Part) as answer:
-            with pytest.raises(TurnNotFound, match="'one:1:1' has not begun"):
+            with pytest.raises(TurnNotFound, match="'one:1:1' has not started"):
                 await anext(answer)
         with pytest.raises(TurnNotFound):
             await node.cancel("one:1:1")

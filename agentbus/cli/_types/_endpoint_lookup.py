@@ -102,9 +102,9 @@ def _of_realm(services: list[Service], realm: str) -> list[Service]:
 async def _absent(link: CommandConnection, realm: str, agent: str) -> str:
     services = read_services(await link.collect("$SRV.PING", timeout_s=DISCOVERY_S, census=Census()), ())
     names = {service.name for service in _of_realm(services, realm)}
-    here = (", ".join(sorted(names)) or "nobody") + meant(agent, names)
+    here = (", ".join(sorted(names)) or "no other agent") + meant(agent, names)
     if not agent:
-        return f"nobody is in realm {realm!r}: is --realm right?"
+        return f"no agent is running in realm {realm!r}. Check --realm."
     elsewhere = sorted({service.realm for service in services if service.name == agent})
     hint = f"; one is in realm {', '.join(elsewhere)}" if elsewhere else ""
     if not names and not elsewhere:

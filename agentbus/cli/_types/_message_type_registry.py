@@ -147,7 +147,7 @@ class KnownTypes:
         pool = self._pools[full_name]
         try:
             if value in _NO_FIELDS and not full_name.startswith("google.protobuf."):
-                raise TypeError("a message is an object")
+                raise TypeError("a message must be a JSON object")
             strict = with_strict_times(cast("Descriptor", message.DESCRIPTOR), value)
             return json_format.ParseDict(strict, message, descriptor_pool=pool, max_recursion_depth=MAX_DEPTH)
         except (json_format.ParseError, TypeError, ValueError, AttributeError, RecursionError) as error:

@@ -95,7 +95,7 @@ def _show(arguments: Namespace) -> int:
     from agentbus.security._credentials import Credentials, read_secret
     from agentbus.security._nkeys import KeyPair
 
-    text = read_secret(arguments.file, "agentbus identity new makes one")
+    text = read_secret(arguments.file, "create one with agentbus identity new")
     if not text.lstrip().startswith("{"):
         tell(arguments, {"key": KeyPair.load(arguments.file).public, "enrolled": ""})
         return 0
@@ -363,7 +363,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     joiner = Credentials.load(arguments.joiner)
     key = arguments.join_key
     showing = NewcomerEvidence(
-        join_key=read_secret(key, "agentbus realm init makes one").strip() if key else "",
+        join_key=read_secret(key, "create one with agentbus realm init").strip() if key else "",
         vouchers=tuple(map(read_voucher, arguments.voucher)),
         token=read_token(arguments.token)[0] if arguments.token else None,
     )

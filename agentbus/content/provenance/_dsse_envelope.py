@@ -20,7 +20,7 @@ MAX_ENVELOPE = 256 << 10
 """The maximum size of an envelope in bytes. A statement with `MAX_INPUTS` inputs fits."""
 MAX_SIGNATURES = 16
 URL_SAFE = str.maketrans("-_", "+/")
-AGAIN = "Get it again from whoever made the artifact"
+AGAIN = "Get it again from the creator of the artifact"
 
 
 class EnvelopeSignature(NamedTuple):

@@ -171,7 +171,9 @@ class OpenAIModel:
         busy = error.status_code in (408, 409, 429) or error.status_code >= 500
         if busy and error.code != "insufficient_quota" and not (error.status_code == 500 and is_permanent(text)):
             pause = error.response.headers.get("retry-after")
-            return ModelUnavailable(f"{text}; it asks to wait: Retry-After: {pause}" if pause else text)
+            return ModelUnavailable(
+                f"{text}; the server asks clients to wait (Retry-After: {pause})" if pause else text
+            )
         if error.status_code == 404:
             text += (
                 f". Check that the server has a model {self._name!r}, and that the URL has the right path, such as /v1"

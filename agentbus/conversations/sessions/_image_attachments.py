@@ -208,7 +208,7 @@ class _Removals:
 def _media_type(attachment: object) -> str:
     """The type of a valid attachment."""
     if not isinstance(attachment, Attachment):
-        raise SchemaMismatch(f"{shown(attachment)} is no attachment. Write Attachment(media_type=..., data=...)")
+        raise SchemaMismatch(f"{shown(attachment)} is not an attachment. Write Attachment(media_type=..., data=...)")
     kind = attachment.media_type.partition(";")[0].strip().lower().replace("image/jpg", "image/jpeg")
     if kind not in MEDIA_TYPES:
         raise SchemaMismatch(

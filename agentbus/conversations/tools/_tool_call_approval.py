@@ -97,7 +97,7 @@ async def wait_for(approval: ApprovalRule, tool: str, arguments: Mapping[str, An
 
     Raises:
         Refused: A person denied the call.
-        DeadlineExceeded: Nobody answered in time.
+        DeadlineExceeded: No approver answered in time.
         Busy: Too many calls are waiting, or the approvals agent has stopped.
         ConfigurationError: See `desk_for`.
         PayloadTooLarge, ValueError: The arguments cannot be shown to a person.
@@ -137,7 +137,7 @@ def _shown(origin: str, arguments: Mapping[str, Any]) -> bytes:
 
 def _question(approval: str, tool: str, payload: bytes, ctx: Context) -> Question:
     if len(payload) > MAX_BYTES:
-        raise PayloadTooLarge(f"{len(payload)} bytes are more than a person can approve: at most {MAX_BYTES}")
+        raise PayloadTooLarge(f"the call has {len(payload)} bytes, but a person can approve at most {MAX_BYTES}")
     _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
     first = "" if isinstance(cause, str) else cause.first
     return Question(

@@ -76,7 +76,7 @@ class Scoring:
         """Score a batch, with eight bytes for each record, and update the state."""
         records = unpack(batch).records
         if records.shape[1] != self._channels:
-            raise ValueError(f"no batch: {records.shape[1]} values a record, not {self._channels}")
+            raise ValueError(f"invalid batch: {records.shape[1]} values per record, not {self._channels}")
         return b"".join(self._take(state, part) for part in _parts(records, WINDOW - state.counted))
 
     def snapshot(self, state: ShardModel) -> bytes:
@@ -97,11 +97,11 @@ class Scoring:
             unpacker = zlib.decompressobj()
             body = unpacker.decompress(data[SAVED.size :], SAVED_BYTES)
         except (struct.error, zlib.error) as error:
-            raise ValueError(f"no saved state: {error}") from None
+            raise ValueError(f"invalid saved state: {error}") from None
         leaves_bytes = TREES * LEAVES * COUNT.itemsize
         expected = leaves_bytes * (2 if complete else 1) + 2 * channels * FLOAT.itemsize
         if mark != MARK or len(body) != expected or not unpacker.eof or counted > WINDOW:
-            raise ValueError("no saved state: it has another length, or is of another version")
+            raise ValueError("invalid saved state: it has another length, or is of another version")
         leaves = _counts(body[:leaves_bytes])
         last = _counts(body[leaves_bytes : 2 * leaves_bytes]) if complete else None
         ranges = None
@@ -141,11 +141,11 @@ def pack(first: int, shard: int, records: Floats) -> bytes:
 def unpack(batch: bytes) -> DecodedBatch:
     """Decode the result of `pack`. Raises `ValueError` for any other data."""
     if len(batch) < HEAD.size or (len(batch) - HEAD.size) % FLOAT.itemsize:
-        raise ValueError(f"no batch: {len(batch)} bytes")
+        raise ValueError(f"invalid batch: {len(batch)} bytes")
     first, shard, count, channels = HEAD.unpack_from(batch)
     records = np.frombuffer(batch, FLOAT, offset=HEAD.size)
     if not count or not channels or records.size != count * channels:
-        raise ValueError(f"no batch: {records.size} values for {count} records of {channels}")
+        raise ValueError(f"invalid batch: {records.size} values for {count} records of {channels}")
     return DecodedBatch(first, shard, records.reshape(count, channels).astype(np.float64))
 
 

@@ -62,7 +62,7 @@ def introduction(plan: HealingPlan) -> str:
     return (
         f"{plan.agents} agents share one job: they score sensor records for anomalies. The job is split into "
         f"{plan.shards} parts, called shards. The demo causes one fault after another, and the agents must notice each "
-        "fault and repair it by themselves. At the end, every score is compared with that of a plain loop, which "
+        "fault and repair it by themselves. At the end, every score is compared with the result of a plain loop, which "
         "does the same job in one process without faults.\n"
     )
 

@@ -77,7 +77,7 @@ ACTIONS = {
     "quarantine": "{about} is quarantined: it gets no work, and its results are ignored",
     "probation": "{about} is on probation: it may work, but is not fully trusted yet",
     "rejoin": "{about} is trusted again",
-    "restart": "{about} is told to restart",
+    "restart": "{about} is asked to restart",
     "rehost": "the work of {about} goes to other agents",
     "shed": "{about} is given less work",
 }

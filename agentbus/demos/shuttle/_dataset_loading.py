@@ -124,7 +124,7 @@ def _check_header(name: str, header: list[str], label: str | None) -> None:
     if label is not None and label not in header:
         raise BadData(f"{name}, line 1: no column {label!r} for the labels; there are {', '.join(header)}")
     if len(header) == (label is not None):
-        raise BadData(f"{name}, line 1: no column but the labels'")
+        raise BadData(f"{name}, line 1: the only column is the label column")
 
 
 def _is_number(text: str) -> bool:

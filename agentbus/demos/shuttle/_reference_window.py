@@ -123,7 +123,7 @@ class ReferenceKeeper(Agent):
         """Return the newest reference, if it belongs to the requested window."""
         learned = self.book.learned
         if learned is None or learned.window != request.window:
-            raise Refused(f"the newest window I know is {self.book.window}")
+            raise Refused(f"the newest known window is {self.book.window}")
         return Reference(
             window=learned.window,
             leaves=learned.leaves.astype("<u4").tobytes(),

@@ -102,7 +102,7 @@ def check(
     for who, (name, count) in enumerate(counts.items()):
         found = int((scored_by == who).sum())
         if found != count:
-            problems.append(f"{name} is said to have scored {count} records, but {found} bear its name")
+            problems.append(f"{name} reports that it scored {count} records, but {found} are stored under its name")
     if conflicts:
         problems.append(f"{conflicts} records were given two different scores")
     return problems

@@ -104,7 +104,7 @@ class Planner(Agent):
         try:
             return f"{skill}: {await self.hand_out(skill, text, ctx)}"
         except AgentBusError as error:
-            return f"{skill}: nobody could do this ({error})"
+            return f"{skill}: no worker could do this ({error})"
 
     @tool(timeout_s=300)
     async def hand_out(self, skill: Skill, text: str, ctx: Context) -> str:

@@ -133,6 +133,6 @@ class TerminalApprover:
                 approved = await self._pressed
             return approved, "you say yes" if approved else "you say no"
         except TimeoutError:
-            return True, "nobody answers, so the demo says yes"
+            return True, "there is no answer, so the demo approves"
         finally:
             self.question = None

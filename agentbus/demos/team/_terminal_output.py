@@ -57,7 +57,7 @@ class TeamLiveView:
         if question is not None:
             left_s = max(0.0, question.until_s - time.monotonic())
             yield Text.assemble(
-                _text(f"{question.text} [y/n] ", "bold yellow"), f"The demo says yes in {left_s:.0f} s."
+                _text(f"{question.text} [y/n] ", "bold yellow"), f"The demo approves in {left_s:.0f} s."
             )
 
     def _lanes(self, console: Console, width: int) -> Table:

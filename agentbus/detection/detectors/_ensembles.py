@@ -68,7 +68,7 @@ class Together(UnivariateDetector):
             part.become(rest[1 : 1 + length])
             rest = rest[1 + length :]
         if rest:
-            raise ValueError("more than the state of this detector")
+            raise ValueError("extra bytes follow the state of this detector")
         self._left, self._told = int(left), told
 
 

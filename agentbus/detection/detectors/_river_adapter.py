@@ -83,7 +83,7 @@ class RiverModel:
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`. Raises `SnapshotInvalid` while a replay is incomplete."""
         if self.owed:
-            raise SnapshotInvalid(f"{self.name!r} is owed {self.owed} records of a replay. Finish the replay first")
+            raise SnapshotInvalid(f"{self.name!r} still needs {self.owed} records of a replay. Finish the replay first")
         out = DetectorStateWriter(self.name, self.VERSION)
         out.whole(self._seen)
         out.raw(self._digest.digest())

@@ -34,8 +34,8 @@ class WatchConfig:
             membership to detect dead nodes first. An observer that receives nothing for a quarter of this time assumes
             that it was cut off itself, and restarts the timer.
         stale_s: seconds after which a value is too old to be compared.
-        lag_s: the tolerated lag of this node's event loop, in seconds. After a longer lag, the node suspects nobody for
-            `persist_s`.
+        lag_s: the tolerated lag of this node's event loop, in seconds. After a longer lag, the node suspects no agent
+            for `persist_s`.
         latency_floor_s: latencies below this value never count as slow.
         error_floor: error rates below this value are never abnormal.
         queue_floor: queue lengths below this value are never abnormal.

@@ -131,7 +131,7 @@ def _begun(model: Any, x: Any, y: Any, classes: Classes | None) -> Any:
     _check(model)
     incremental = hasattr(model, "partial_fit")
     if classes is None and (not incremental or "classes" in signature(model.partial_fit).parameters):
-        raise ConfigurationError(f"{type(model).__name__}: name all labels that a learner may have: classes=[...]")
+        raise ConfigurationError(f"{type(model).__name__}: name all labels that a learner may have, with classes=[...]")
     new = type(model)(**deepcopy(model.get_params(deep=False)))  # weights of another type would not suit the data
     if incremental:
         new.partial_fit(x, y, **({} if classes is None else {"classes": np.asarray(classes)}))
@@ -162,7 +162,7 @@ def _check(model: Any) -> None:
             f"{name} would choose another C at each learner. Use LogisticRegression with a fixed C."
         )
     if getattr(model, "average", False):
-        raise ConfigurationError(f"{name}(average=...) trains weights that it does not show: leave average out")
+        raise ConfigurationError(f"{name}(average=...) trains weights that it does not expose. Leave out average=.")
 
 
 def _rows(x: Any) -> Any:

@@ -210,8 +210,8 @@ class PeerDiscovery:
             if now - since_s >= WAIT_S:
                 raise TooFewReplies(
                     f"federation {self._federation!r}: {len(self.seen) + 1} of {enough} learners joined "
-                    f"in {WAIT_S:g} s: "
-                    "start them, beside Membership, or use a lower enough="
+                    f"in {WAIT_S:g} s. "
+                    "Start the others on nodes that host Membership, or use a lower enough="
                 )
             await asyncio.sleep(LOOK_S)
 

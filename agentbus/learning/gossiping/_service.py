@@ -131,7 +131,7 @@ class Gossip(Agent):
                     return
             if not running and (hosted or course is not None):
                 text = f"federation {now._task.federation!r}: the node was stopped before the last round"
-                raise Closed(f"{text}: `weights` has what was learned")
+                raise Closed(f"{text}. `weights` holds the result so far.")
             hosted = running
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):

@@ -87,7 +87,9 @@ def links(to: Links) -> Graph:
         for name, others in given.items()
     )
     if not right:
-        raise ConfigurationError(f"links({to!r}): write who sends to whom: links({{'a': ['b'], 'b': ['a']}})")
+        raise ConfigurationError(
+            f"links({to!r}) is not valid. Map each sender to its receivers, as in links({{'a': ['b'], 'b': ['a']}})"
+        )
     return ExplicitGraph({name: frozenset(others) for name, others in to.items()})
 
 

@@ -104,7 +104,7 @@ def client(kind: str, name: str) -> SchemeClient:
         ConfigurationError: the scheme needs packages that are not installed.
     """
     if kind not in KINDS:
-        raise ValueError(f"{kind!r} is no kind of privacy: use one of {', '.join(KINDS)}")
+        raise ValueError(f"{kind!r} is not a kind of privacy. Use one of {', '.join(KINDS)}")
     return cast("SchemeClient", import_module(f"{__name__}.{kind}").client(name))
 
 

@@ -37,7 +37,7 @@ def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, lea
     McMahan et al. 2018, "Learning Differentially Private Recurrent Language Models" (DP-FedAvg).
 
     Args:
-        sigma: the noise's standard deviation in each weight, as a multiple of `clip`; 0 adds none and protects nobody.
+        sigma: the noise's standard deviation in each weight, as a multiple of `clip`; 0 adds none and gives no privacy.
         clip: the greatest Euclidean length of a learner's change, in units of the weights; above 0.
         seed: makes the noise repeatable, for tests; anyone who knows the seed can subtract the noise. Without a seed,
             the noise comes from the operating system's cryptographically secure generator.
@@ -172,9 +172,7 @@ def noisy_gradients(
         raise ConfigurationError(f"noisy_gradients({given}): use sigma from 0, clip and batch above 0")
     counts = {each.shape[:1] for each in gradients}
     if len(counts) != 1 or () in counts:
-        raise ConfigurationError(
-            "noisy_gradients: use arrays whose first axis is that of the examples, all equally long"
-        )
+        raise ConfigurationError("noisy_gradients: use arrays of equal length, with the examples along the first axis")
     squares: Any = sum(np.square(each, dtype=np.float64).sum(tuple(range(1, each.ndim))) for each in gradients)
     factors = clip / np.maximum(np.sqrt(squares), clip)
     found: list[Array] = []

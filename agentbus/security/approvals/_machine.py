@@ -117,7 +117,7 @@ class PendingApprovals:
 
     def _asked(self, call: Call, now: float) -> list[Effect]:
         if call.about.id in self._pending or call.about.id in self._decided:
-            return [Refusal(Why.DECIDED, f"call {call.about.id} has been asked about before")]
+            return [Refusal(Why.DECIDED, f"call {call.about.id} was submitted before")]
         if len(self._pending) >= self._config.pending:
             return [Refusal(Why.FULL, f"{len(self._pending)} calls wait for approval already")]
         if self._of_sender[call.sender] >= self._config.pending_each:
@@ -160,7 +160,9 @@ class PendingApprovals:
         """Handle an approval of a call that needs two people."""
         before = self._agreed.setdefault(call.about.id, [])
         if any(yes.by == event.by or yes.key == event.key for yes in before):
-            return Refusal(Why.DECIDED, f"call {call.about.id}: {event.by} has agreed before, and another person must")
+            return Refusal(
+                Why.DECIDED, f"call {call.about.id}: {event.by} has already approved, so another person must approve"
+            )
         other = next((yes for yes in before if len(yes.names | event.names) > 1), None)
         if other is None:
             before.append(event)

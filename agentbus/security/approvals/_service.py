@@ -50,7 +50,7 @@ class Approvals(Agent):
         durable: Publish `ApprovalDecided` as a durable event, and run an approved call only after the event is stored.
 
     Raises:
-        ConfigurationError: Nobody could approve anything, or a key is not valid.
+        ConfigurationError: There are no approvers, or a key is not valid.
     """
 
     version = "1.0.0"

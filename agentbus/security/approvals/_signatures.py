@@ -45,7 +45,7 @@ class Approvers:
         role: The role of the people who approve.
 
     Raises:
-        ConfigurationError: Nobody could approve anything, or a key is not valid.
+        ConfigurationError: There are no approvers, or a key is not valid.
     """
 
     def __init__(
@@ -58,8 +58,8 @@ class Approvers:
         self._role = role
         if not self._keys and role not in self._issuers().values():
             raise ConfigurationError(
-                "nobody could approve anything: give approvers=[public NKEYs], or issuers= with one of the role "
-                f"{role!r}; agentbus identity new makes a key"
+                "there are no approvers. Give approvers=[public NKEYs], or issuers= with an issuer of the role "
+                f"{role!r}. Create a key with agentbus identity new."
             )
 
     def answered(self, request: AnswerRequest, realm: str, now_s: float) -> Answered:

@@ -106,7 +106,9 @@ class Register:
         self.check(key, node, now)
         lapsed = self._lapsed.get(former or key)
         if late and lapsed is None and key not in self._members:
-            raise Refused(f"the enrolment of node {node!r} ended, and is not remembered: enroll it like a newcomer")
+            raise Refused(
+                f"the enrolment of node {node!r} has ended, and is no longer on record. Enroll it as a new node."
+            )
         known = holder or self._members.get(key) or lapsed or Member(key=key, node=node)
         self._members[key] = replace(known, key=key, role=role, issued_s=now, until_s=until_s)
 
@@ -115,7 +117,7 @@ class Register:
         role."""
         known = self._members.get(key) or self._lapsed.get(key)
         if known is not None and issued_s < known.by_hand_s:
-            raise Refused(f"node {known.node!r} was enrolled by hand since then: use the newer identity")
+            raise Refused(f"node {known.node!r} was enrolled by hand since then. Use the newer identity.")
 
     def put(self, member: Member) -> None:
         """Enroll a member by hand, replacing any member with the same name or key."""

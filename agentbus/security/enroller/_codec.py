@@ -76,7 +76,7 @@ def decode_application(application: bytes) -> tuple[Wanted, str]:
     try:
         told = EnrolmentWish.FromString(application)
         if len(told.key) != KEY_BYTES or application_of(application) != application:
-            raise Unauthorized("not an application: agentbus identity request makes one")
+            raise Unauthorized("not an application. Create one with agentbus identity request")
         wanted = Wanted(key=told.key, node=told.node, role=told.role, names=tuple(told.names), jobs=tuple(told.jobs))
         return wanted, told.realm
     except (DecodeError, ConfigurationError) as error:

@@ -64,18 +64,18 @@ class EnrolmentTerms:
         """Raise `Refused` if the request exceeds these terms."""
         if wanted.role not in self.roles:
             raise Refused(
-                f"nobody is admitted over the bus as {wanted.role!r}: ask the realm's operator to enroll this node"
+                f"no node is admitted over the bus as {wanted.role!r}. Ask the realm's operator to enroll this node."
             )
         if "*" in wanted.names and not self.any_agent:
             raise Refused(
-                "nobody is admitted over the bus for agents of any name: "
-                "list the agents, or ask the operator to enroll this node by hand"
+                "no node is admitted over the bus for agents of any name. "
+                "List the agents, or ask the operator to enroll this node by hand."
             )
         if taken := self.reserved & {wanted.node, *wanted.names}:
             raise Refused(f"the name {min(taken)!r} is reserved. Choose another name.")
         if beyond := {*wanted.jobs} - self.jobs:
             raise Refused(
-                f"nobody is admitted over the bus for job {min(beyond)!r}. "
+                f"no node is admitted over the bus for job {min(beyond)!r}. "
                 "Ask the operator to enroll this node by hand."
             )
 
@@ -126,9 +126,9 @@ class RenewalPolicy:
         told = decode_enrolment(request.proof[SIGNATURE_BYTES:])
         if late := now_s >= told.expires_s:
             if told.role not in REENTERING:
-                raise Refused(f"the enrolment of {told.role} {told.node!r} has ended: enroll it again by hand")
+                raise Refused(f"the enrolment of {told.role} {told.node!r} has ended. Enroll it again by hand.")
             if now_s >= told.expires_s + REENTRY_S:
-                raise Refused(f"the enrolment of node {told.node!r} ended too long ago: enroll it like a newcomer")
+                raise Refused(f"the enrolment of node {told.node!r} ended too long ago. Enroll it as a new node.")
         at_s = told.expires_s - 1 if late else now_s
         held = verified_enrolment(request.proof, self._issuers(), self._realm, at_s)
         wanted = request.wish.wanted
@@ -137,9 +137,9 @@ class RenewalPolicy:
                 f"node {held.node!r} is enrolled as {held.role!r}, and a renewal cannot change its name or role"
             )
         if "*" not in held.names and not set(wanted.names) <= set(held.names):
-            raise Refused(f"node {held.node!r} asks for names that it was not enrolled for: enroll it by hand")
+            raise Refused(f"node {held.node!r} asks for names that it was not enrolled for. Enroll it by hand.")
         if not {*wanted.jobs} <= {*held.jobs}:
-            raise Refused(f"node {held.node!r} asks for jobs that it was not enrolled for: enroll it by hand")
+            raise Refused(f"node {held.node!r} asks for jobs that it was not enrolled for. Enroll it by hand.")
         if self._revoked(held.key, held.issued_s):
             raise Refused(f"node {held.node!r} has been revoked")
         if held.key != wanted.key and not verified(
@@ -315,9 +315,11 @@ class EnrolmentDecider:
         token, wanted = tokens.get(key), request.wish.wanted
         used = token is not None and token.used_by not in (b"", wanted.key)
         if token is None or used or not verified(key, TOKEN + request.application, signature):
-            raise Refused("this realm does not know the token, or it has been used: agentbus realm token makes one")
+            raise Refused(
+                "this realm does not know the token, or it has been used. Create one with agentbus realm token"
+            )
         if now_s >= token.until_s:
-            raise Refused("the token has expired: agentbus realm token makes another")
+            raise Refused("the token has expired. Create another with agentbus realm token")
         if wanted != Wanted(key=wanted.key, node=token.node, role=token.role, names=token.names, jobs=token.jobs):
             raise Refused(f"the token is for node {token.node!r} as {token.role!r}, for {_names(token.names)}")
         return Admitted()

@@ -47,7 +47,7 @@ def make_token(
 
 def read_token(path: Path) -> tuple[KeyPair, Token]:
     """Return a token's key pair and the enrolment that it grants. Raises `ConfigurationError`, without the key."""
-    text = read_secret(path, "agentbus realm token makes one")
+    text = read_secret(path, "create one with agentbus realm token")
     try:
         told = json.loads(text)
         token = Token(
@@ -59,7 +59,7 @@ def read_token(path: Path) -> tuple[KeyPair, Token]:
         )
         return KeyPair.from_seed(str(told["token"])), token
     except (ConfigurationError, ValueError, KeyError, TypeError):
-        raise ConfigurationError(f"{path} holds no token: agentbus realm token makes one") from None
+        raise ConfigurationError(f"{path} holds no token. Create one with agentbus realm token") from None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +88,7 @@ def write_application(path: Path, pair: KeyPair, wanted: Wanted, realm: str) -> 
 
 def read_application(path: Path) -> ApplicationFile:
     """Reads an application, and verifies its signature. Raises `ConfigurationError`."""
-    wrong = f"{path} holds no application: agentbus identity request makes one"
+    wrong = f"{path} holds no application. Create one with agentbus identity request"
     try:
         told = json.loads(path.read_text("utf-8"))
         body, signature = (b64decode(told[name], validate=True) for name in ("application", "signature"))
@@ -120,7 +120,7 @@ def read_voucher(path: Path) -> Voucher:
     except (ConfigurationError, ValueError, KeyError, TypeError):
         found = Voucher(b"", b"", 0)
     if len(found.key) != KEY_BYTES or len(found.signature) != SIGNATURE_BYTES or not 0 <= found.until_s < 1 << 63:
-        raise ConfigurationError(f"{path} holds no voucher: agentbus identity vouch makes one")
+        raise ConfigurationError(f"{path} holds no voucher. Create one with agentbus identity vouch")
     return found
 
 

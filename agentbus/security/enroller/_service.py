@@ -334,7 +334,7 @@ class Enroller(Agent):
         return self._standing().void(key, issued_s)
 
     def _join_key(self) -> str:
-        return read_secret(self._folder / JOIN_KEY, "agentbus realm init makes one").strip()
+        return read_secret(self._folder / JOIN_KEY, "create one with agentbus realm init").strip()
 
 
 def own_set(signed: bytes, realm: str) -> EpochSet | None:

@@ -56,7 +56,9 @@ class AdmissionConfig:
     def __post_init__(self) -> None:
         for form in self.admit:
             if not _FORM.fullmatch(form):
-                raise ConfigurationError(f"{form!r} admits nobody: use join-key, quorum:K or puzzle:BITS")
+                raise ConfigurationError(
+                    f"{form!r} is not a valid admission rule. Use join-key, quorum:K or puzzle:BITS"
+                )
         if not self.admit or len({form.partition(":")[0] for form in self.admit}) < len(self.admit):
             raise ConfigurationError(
                 "name at least one admission rule, and each rule only once: join-key, quorum:K, puzzle:BITS"
@@ -87,7 +89,7 @@ def read_demands(enroller: Path) -> AdmissionConfig:
     if not path.exists():
         return AdmissionConfig()
     try:
-        told = json.loads(read_secret(path, "agentbus realm init makes one"))
+        told = json.loads(read_secret(path, "create one with agentbus realm init"))
         return AdmissionConfig(
             admit=tuple(map(str, told["admit"])), quota=str(told["quota"]), probation_s=float(told["probation_s"])
         )

@@ -100,7 +100,7 @@ def _read(certificate: str) -> x509.Certificate:
         return x509.load_pem_x509_certificate(certificate.encode())
     except ValueError:
         raise ConfigurationError(
-            "the servers' certificate can't be read: agentbus realm renew makes a new one"
+            "the servers' certificate can't be read. Create a new one with agentbus realm renew"
         ) from None
 
 

@@ -62,14 +62,16 @@ class Wanted:
                 f"node {self.node[:16]!r}... is longer than {MAX_NODE} characters: use a shorter name"
             )
         if len(self.names) > MAX_NAMES:
-            raise ConfigurationError(f"{len(self.names)} names for one node: at most {MAX_NAMES}, or '*' alone")
+            raise ConfigurationError(
+                f"{len(self.names)} names are too many for one node. Use at most {MAX_NAMES}, or '*' alone."
+            )
         for name in self.names:
             if name != "*":
                 check_name(name, "agent")
         if "*" in self.names and len(self.names) > 1:
             raise ConfigurationError("'*' stands for any agent, and cannot be combined with other names")
         if len(self.jobs) > MAX_JOBS:
-            raise ConfigurationError(f"{len(self.jobs)} jobs for one node: at most {MAX_JOBS}")
+            raise ConfigurationError(f"{len(self.jobs)} jobs are too many for one node. Use at most {MAX_JOBS}.")
         for job in self.jobs:
             check_name(job, "job")
 

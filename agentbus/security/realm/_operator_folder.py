@@ -97,7 +97,9 @@ class RealmFolder:
     def offline(self, name: str, kind: Kind) -> KeyPair:
         """Load a key from ``offline/``. Raises `ConfigurationError`."""
         if not (self.folder / "offline").is_dir():
-            raise ConfigurationError(f"{self.folder / 'offline'} is not there: bring it back for this command")
+            raise ConfigurationError(
+                f"{self.folder / 'offline'} is missing. This command needs the offline keys, so bring it back first."
+            )
         return KeyPair.load(self.folder / "offline" / f"{name}.nk", kind)
 
     def signing(self, role: str) -> KeyPair:

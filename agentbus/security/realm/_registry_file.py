@@ -90,7 +90,7 @@ def read_books(enroller: Path) -> RegistryFile:
     if not path.exists():
         return RegistryFile()
     try:
-        return _read(json.loads(read_secret(path, "agentbus identity enroll --realm-dir makes one")))
+        return _read(json.loads(read_secret(path, "create one with agentbus identity enroll --realm-dir")))
     except (ValueError, KeyError, TypeError, AttributeError):
         raise ConfigurationError(
             f"{path} is damaged. Restore it from a backup, because it holds the names of all members."

@@ -28,7 +28,7 @@ class ServerFolders:
 
     def certificate(self) -> str:
         """Read the servers' certificate in PEM format. Raises `ConfigurationError`."""
-        return read_secret(self.path / "tls" / "server.pem", "agentbus realm renew makes one")
+        return read_secret(self.path / "tls" / "server.pem", "create one with agentbus realm renew")
 
     def renew_certificate(self, ca: str, ca_key: str, hosts: Sequence[str], now_s: int) -> datetime:
         """Issue a certificate for `hosts` and for the hosts of the current certificate. Returns its expiry time."""
@@ -62,7 +62,7 @@ class ServerFolders:
 
     def config(self, number: int) -> str:
         """Read a server's configuration. Raises `ConfigurationError`."""
-        return read_secret(self.server(number) / "server.conf", "agentbus realm init makes one")
+        return read_secret(self.server(number) / "server.conf", "create one with agentbus realm init")
 
 
 def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:

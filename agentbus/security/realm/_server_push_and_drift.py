@@ -289,7 +289,7 @@ def _settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any])
     if not number.isdecimal() or not 1 <= int(number) <= realm.state.servers:
         return  # An administrator has added or renamed this server.
     path = realm.server(int(number)) / "server.conf"
-    changed = server_files.differing_limits(read_secret(path, "agentbus realm init makes one"), running)
+    changed = server_files.differing_limits(read_secret(path, "create one with agentbus realm init"), running)
     until = running.get("tls_cert_not_after")
     if until and datetime.fromisoformat(until) != end_of(realm.certificate):
         changed.append("certificate")

@@ -117,7 +117,7 @@ class RealmState:
 
 def read_state(folder: Path) -> RealmState:
     """Reads ``realm.json`` in a folder. Raises `ConfigurationError`."""
-    text = read_secret(folder / REALM, "agentbus realm init makes a realm")
+    text = read_secret(folder / REALM, "create a realm with agentbus realm init")
     try:
         return RealmState.of_json(json.loads(text))
     except ValueError as error:

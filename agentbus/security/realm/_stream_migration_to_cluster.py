@@ -220,7 +220,7 @@ async def _move_stream(source: NatsTransport, target: NatsTransport, name: str, 
                 body, reply, headers = await chunks.get()
             if "Status" in headers:  # A status has an empty body like the last chunk, but reports a failure.
                 why = f"{headers['Status']} {headers.get('Description', '')}".strip()
-                raise StorageFailed(f"stream {name!r} could not be moved: its server gave up: {why}")
+                raise StorageFailed(f"stream {name!r} could not be moved, because its server gave up: {why}")
             await _asked(target, to, body)
             if reply:
                 source.send(reply, b"")
@@ -301,7 +301,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
         raise ConfigurationError("a cluster has 2 to 9 servers, and 3 are recommended")
     realm.check_growth(servers, hosts)  # Fail before any data is moved.
     path = realm.server() / "server.conf"
-    text = read_secret(path, "agentbus realm init makes one")
+    text = read_secret(path, "create one with agentbus realm init")
     host, port = listens(text)
     try:
         listen_once(host, port)

@@ -82,7 +82,7 @@ class ScoreConfig:
         siblings: The identities with the same sponsor, including the key itself (P6, squared beyond what is free). This
             is off by default. Enable it with a limit, as in ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0,
             free=8.0, power=2)``. It never decays, so `lifetime_s` is not used.
-        kept_cap: The most that kept promises add, so that nobody can save up for an attack.
+        kept_cap: The most that kept promises add, so that no node can save up credit for an attack.
         topics: The weights of individual topics, such as message types. All other topics count as one topic of weight
             1.
         decay_interval_s: Seconds between two decay steps.

@@ -51,7 +51,7 @@ class GroupKeys:
         group: The group's name.
         first: The number of the first epoch. It must exceed all numbers that the keeper used before a restart, as
             microseconds since 1970 do.
-        new_key: Returns 32 random bytes that nobody can guess.
+        new_key: Returns 32 cryptographically secure random bytes.
         config: The settings.
     """
 
@@ -137,7 +137,12 @@ class KeyRing:
                 return []  # The announcement is a repetition.
             return [Refusal(Why.ANOTHER_KEY, f"epoch {epoch.number} of group {self.group!r} has another key already")]
         if epoch.number <= self._newest:
-            return [Refusal(Why.OLD, f"epoch {epoch.number} of group {self.group!r} is over: {self._newest} has begun")]
+            return [
+                Refusal(
+                    Why.OLD,
+                    f"epoch {epoch.number} of group {self.group!r} is over, because epoch {self._newest} has started",
+                )
+            ]
         self._replace(now)
         self._newest, self._current, self.out, self.begun = epoch.number, epoch, False, True
         return []

@@ -81,7 +81,7 @@ class LeaseMachine:
         return None if self._asked is not None else self._due_s
 
     def sure(self, now: float) -> bool:
-        """Return whether the lease was confirmed less than `stale_s` ago, so that nobody can have found it stale.
+        """Return whether the lease was confirmed less than `stale_s` ago, so that no rival can have found it stale.
 
         An agent that was declared dead may have lost the lease nevertheless.
         """

@@ -84,6 +84,6 @@ def died() -> HandlerFailed:
 def missing(turn: str) -> TurnNotFound:
     """The error for a turn whose journal is not there."""
     return TurnNotFound(
-        f"turn {turn!r} has not begun, or its journal was removed. A journal is kept for at least an hour after "
+        f"turn {turn!r} has not started, or its journal was removed. A journal is kept for at least an hour after "
         "its turn ends, and for at most seven days after it starts"
     )

@@ -269,8 +269,8 @@ def _judged(answer: ApiReply, what: str) -> tuple[dict[str, Any] | None, str]:
         raise Unauthorized(f"{what}: {answer.body.decode()}")
     if answer.outcome is ApiOutcome.NO_RESPONDERS:
         return None, (
-            "nobody answers: start most of the cluster's servers, enable jetstream on the server, or create the stream "
-            "with ensure_stream"
+            "no server answers. Start most of the cluster's servers, enable jetstream on the server, "
+            "or create the stream with ensure_stream"
         )
     if answer.outcome is not ApiOutcome.ANSWERED:
         return None, answer.outcome.value

@@ -78,7 +78,7 @@ class ApiOutcome(Enum):
     """How a request to the broker ended."""
 
     ANSWERED = "answered"
-    NO_RESPONDERS = "nobody answers there"
+    NO_RESPONDERS = "no server answers there"
     LATE = "no answer in time"
     LOST = "the link was lost"
     DENIED = "the broker does not allow it"

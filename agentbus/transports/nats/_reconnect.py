@@ -445,7 +445,7 @@ class ConnectionSupervisor:
         if "maximum subscriptions" in text.lower():
             self.overfull = text
         denied = text.lower().startswith("permissions violation")
-        self._faults.note("permission" if denied else "server", f"the server says: {text}")
+        self._faults.note("permission" if denied else "server", f"the server reported: {text}")
         if denied and self._denials is not None:
             self._denials.said(text)
 

@@ -94,7 +94,7 @@ async def test_openai_gives_up_after_some_attempts() -> None:
 
 async def test_openai_does_not_wait_for_longer_than_two_minutes() -> None:
     async with served(lambda messages, tools: Fault(status=429, headers={"Retry-After": "3600"})) as (server, model):
-        with pytest.raises(ModelUnavailable, match="asks to wait: Retry-After: 3600"):
+        with pytest.raises(ModelUnavailable, match=r"asks clients to wait \(Retry-After: 3600\)"):
             await answer(model)
         assert len(server.requests) in (1, 1 + openai.RETRIES)  # openai 2.0 ignores the header, and retries soon
 

@@ -374,7 +374,7 @@ def test_other_desks_and_none() -> None:
             await toolbox(talker.ctx, [Shop().order])
         (order,) = await find(talker.ctx, "order")
         long = json.dumps({"item": "x" * 300_000, "cents": 20_000})
-        assert "more than a person can approve" in await order.call(long, talker.ctx)
+        assert "but a person can approve at most" in await order.call(long, talker.ctx)
 
     simulated(scenario)
 

@@ -57,7 +57,7 @@ async def test_the_server_of_the_environment_is_asked(tmp_path: Path, monkeypatc
     assert list(wanted["schema"]["properties"]) == ["research", "order", "write"]
     lines = done.stdout.splitlines()
     assert lines[:2] == ["3 workers start", "planner: We need a way there, a lunch and an invitation."]
-    assert "order: nobody answers, so the demo says yes" in lines
+    assert "order: there is no answer, so the demo approves" in lines
     assert lines[-1].startswith("3 of 3 subtasks are done, after ")
 
 

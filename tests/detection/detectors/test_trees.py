@@ -96,7 +96,7 @@ def test_a_model_of_rivers_is_taken_up_by_replay() -> None:
     snapshot = original.snapshot()
     copy.restore(snapshot)
     assert copy.owed == 60
-    with pytest.raises(SnapshotInvalid, match="owed 60 records"):
+    with pytest.raises(SnapshotInvalid, match="still needs 60 records"):
         copy.snapshot()
     assert [copy.score(0.0, x) for x in values[:60]] == expected
     assert copy.owed == 0

@@ -41,7 +41,7 @@ def test_links_of_ones_own_are_one_way_and_leave_out_the_absent() -> None:
 
 @pytest.mark.parametrize("false", [["a"], {"a": "b"}, {"a": 3}, {1: ["a"]}, {"a": [1]}, None])
 def test_links_say_how_they_are_written(false: object) -> None:
-    with pytest.raises(ConfigurationError, match="write who sends to whom"):
+    with pytest.raises(ConfigurationError, match="Map each sender to its receivers"):
         links(false)  # type: ignore[arg-type]
 
 

@@ -130,7 +130,7 @@ def test_masked_round_leaves_out_who_uses_another_scale():
 
 
 def test_masked_round_notices_false_shares():
-    with pytest.raises(ValueError, match="the shares of c9's secret are false"):
+    with pytest.raises(ValueError, match="the shares of c9's secret are invalid"):
         play(changes(4), lambda _, step, answer: answer[:-1] + b"\0" if step == SECRETS else answer)
 
 
@@ -218,18 +218,18 @@ def test_shares_recover_a_secret_by_any_group_that_is_large_enough():
 
 
 def test_masks_check_the_threshold():
-    with pytest.raises(ConfigurationError, match="threshold=1: use 2 or more"):
+    with pytest.raises(ConfigurationError, match=r"threshold=1 is too small\. Use 2 or more"):
         masks(1)
     with pytest.raises(ConfigurationError, match="threshold='7'"):
         masks("7")  # type: ignore[arg-type]
     with pytest.raises(ConfigurationError, match=r"threshold=5.* 10 learners: use more than half"):
         masks(5).server(NAMES, 4)
-    with pytest.raises(ValueError, match="10 learners are there, and threshold=11"):
+    with pytest.raises(ValueError, match="10 learners are available, but threshold=11"):
         masks(11).server(NAMES, 4)
 
 
 def test_client_of_an_unknown_kind_is_refused():
-    with pytest.raises(ValueError, match="'mask' is no kind of privacy"):
+    with pytest.raises(ValueError, match="'mask' is not a kind of privacy"):
         client("mask", "c1")
 
 

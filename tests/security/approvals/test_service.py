@@ -365,7 +365,7 @@ def test_what_nobody_could_read_does_not_bother_anybody() -> None:
     async def scenario(sim: Simulation) -> None:
         await sim.node("shop", agents=[Till(), desk()])
         client = await sim.node("client")
-        with pytest.raises(PayloadTooLarge, match="more than a person can approve"):
+        with pytest.raises(PayloadTooLarge, match="but a person can approve at most"):
             await client.request(Reading(room="x" * 300_000), TargetReply, to="till")
         subject = client.subjects.agent("till", "examples.climate.v1.Reading")
         with pytest.raises(AgentBusError, match="can't be parsed"):
@@ -536,8 +536,8 @@ def test_an_approval_has_a_name(approval: Any) -> None:
 @pytest.mark.parametrize(
     ("options", "says"),
     [
-        ({}, "nobody could approve anything"),
-        ({"issuers": {ANNA.key: "worker"}}, "nobody could approve anything"),
+        ({}, "there are no approvers"),
+        ({"issuers": {ANNA.key: "worker"}}, "there are no approvers"),
         ({"approvers": ["nonsense"]}, "not the public NKEY"),
         ({"approvers": ANNA.public}, "not a single string"),
     ],

@@ -240,7 +240,7 @@ async def test_the_command_says_what_it_does_not_understand(world: World) -> Non
     for words, why in {
         (): "nothing to change",
         ("--host", "a"): "--host goes with --cluster",
-        ("--cluster", "3", "--job", "x"): "--cluster stands alone",
+        ("--cluster", "3", "--job", "x"): "--cluster cannot be combined",
         ("--job", "x", "--delete-data"): "--delete-data goes with --remove-bucket",
         ("--remove-bucket", "a", "--bucket", "a=>", "--delete-data"): "a is removed and added at once",
         ("--room", "checkpoints=much"): "write NAME=SIZE",

@@ -294,7 +294,7 @@ async def test_a_quorum_a_puzzle_and_a_token_let_newcomers_in(worlds: Worlds) ->
     puzzles: list[int] = []
 
     async with world.enroller():
-        with pytest.raises(Refused, match="1 member has signed for it, and it takes 2"):
+        with pytest.raises(Refused, match="1 member has signed for this node, but the quorum is 2"):
             await come(world, "new", vouched(desk, eye))
         with pytest.raises(Refused, match="1 member has signed"):
             await come(world, "new", vouched(desk, desk))
@@ -331,7 +331,7 @@ async def test_a_quota_outlives_its_enroller(worlds: Worlds) -> None:
         await come(world, "one", vouched(desk))
         await come(world, "two", vouched(desk))
     async with world.enroller():
-        with pytest.raises(Refused, match="its sponsor has had 2 enrolled within 3600 s"):
+        with pytest.raises(Refused, match="its sponsor has reached the quota, with 2 enrolled within 3600 s"):
             await come(world, "three", vouched(desk))
 
 
@@ -413,5 +413,5 @@ async def test_a_quota_follows_a_sponsor_that_is_enrolled_again_by_hand(worlds: 
 
     async with world.enroller():
         await ask(world.credentials("anna", names=()), "first")
-        with pytest.raises(Refused, match="its sponsor has had 1 enrolled"):
+        with pytest.raises(Refused, match="its sponsor has reached the quota, with 1 enrolled"):
             await ask(world.credentials("anna", names=()), "second")

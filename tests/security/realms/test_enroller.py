@@ -158,7 +158,7 @@ def test_who_knows_the_join_key_is_enrolled_for_an_hour_at_most() -> None:
 
 @pytest.mark.parametrize("role", ["operator", "enroller", "joiner", "nobody"])
 def test_the_join_key_makes_nobody_an_operator(role: str) -> None:
-    with pytest.raises(Refused, match="nobody is admitted over the bus as"):
+    with pytest.raises(Refused, match="no node is admitted over the bus as"):
         Office().join(role=role)
 
 
@@ -171,14 +171,14 @@ def test_the_join_key_gives_no_name_that_would_hear_others(other: dict[str, Any]
 
 
 def test_the_join_key_gives_the_jobs_that_the_operator_says() -> None:
-    with pytest.raises(Refused, match="nobody is admitted over the bus for job 'press'"):
+    with pytest.raises(Refused, match="no node is admitted over the bus for job 'press'"):
         Office().join(jobs=("press",))
     office = Office(jobs=("press", "mill"))
     held = office.join(jobs=("mill",))
     assert decode(held.jwt)["nats"]["tags"] == ["agent:door", "job:mill"]
     again = office.renew(held, jobs=("mill",))
     assert verified_enrolment(again.enrolment, REALM.issuers, "plant", NOW).jobs == ("mill",)
-    with pytest.raises(Refused, match="nobody is admitted over the bus for job 'forge'"):
+    with pytest.raises(Refused, match="no node is admitted over the bus for job 'forge'"):
         office.join(jobs=("mill", "forge"))
 
 
@@ -293,13 +293,13 @@ def test_not_after_its_end_where_its_name_is_anothers() -> None:
     much_later = later + 3601  # both have ended: the name was the other's last
     kept = Register("plant", KEYS["enroller"], members=office.register.members, remembered_s=REENTRY_S)
     office.register = kept
-    with pytest.raises(Refused, match="is not remembered"):
+    with pytest.raises(Refused, match="is no longer on record"):
         office.renew(held, now_s=much_later)
 
 
 def test_an_operator_is_not_enrolled_anew_after_its_end() -> None:
     office = Office(terms=EnrolmentTerms(roles=("operator",)))
-    with pytest.raises(Refused, match="enroll it again by hand"):
+    with pytest.raises(Refused, match="Enroll it again by hand"):
         office.renew(office.join(role="operator"), now_s=NOW + 3600, role="operator")
 
 
@@ -530,7 +530,7 @@ def test_two_members_let_a_newcomer_in_and_the_first_is_its_sponsor() -> None:
     ],
 )  # fmt: skip
 def test_words_that_do_not_count(vouchers: list[Any], have: int) -> None:
-    with pytest.raises(Refused, match=f"{have} members? ha(s|ve) signed for it, and it takes 2"):
+    with pytest.raises(Refused, match=f"{have} members? ha(s|ve) signed for this node, but the quorum is 2"):
         Vouched().vouched(*vouchers)
 
 
@@ -548,12 +548,12 @@ def test_a_quota_is_charged_to_who_signed_first_and_outlives_the_desk() -> None:
     office = Vouched(quota)
     office.vouched(*word(*MEMBERS[:2]))
     second = {"pair": OTHER, "node": "gate"}
-    with pytest.raises(Refused, match="its sponsor has had 1 enrolled"):
+    with pytest.raises(Refused, match="its sponsor has reached the quota, with 1 enrolled"):
         office.vouched(*word(*MEMBERS[:2], **second), **second)
     later = Quota(1, 600.0)
     later.recall(quota.kept())
     again = Vouched(later)
-    with pytest.raises(Refused, match="its sponsor has had 1 enrolled"):
+    with pytest.raises(Refused, match="its sponsor has reached the quota, with 1 enrolled"):
         again.vouched(*word(*MEMBERS[:2], **second), **second)
     again.vouched(*word(*reversed(MEMBERS[:2]), **second), **second)
     assert again.register.member(OTHER.key).sponsor == MEMBERS[1].key  # type: ignore[union-attr]
@@ -563,7 +563,7 @@ def test_a_quota_counts_a_key_again_that_comes_as_another_node() -> None:
     """A key gives its seat to another and comes anew: it would be let in for ever, and each time there is one more."""
     office = Office(RealmKey(SECRET), Quota(1, 3600.0))
     office.renew(office.join(), OTHER, former=PAIR)
-    with pytest.raises(Refused, match="has had 1 enrolled"):
+    with pytest.raises(Refused, match="with 1 enrolled"):
         office.join(node="gate")
     assert [member.node for member in office.register.members] == ["hall"]
 
@@ -595,7 +595,7 @@ def test_a_puzzle_is_told_and_its_solution_counts_once_for_one_key_in_time() -> 
     assert office.register.members == ()
     solution = solve(puzzle.nonce, PAIR.key, "plant", puzzle.bits)
     late = office.wish(asked_s=NOW + 120)
-    with pytest.raises(Refused, match="good for 120 s"):
+    with pytest.raises(Refused, match="expired after 120 s"):
         office.ask(office.come(late, Proofs(solution=solution)), NOW + 120)
     other = office.wish(OTHER, node="gate")
     with pytest.raises(Refused, match="has not issued the puzzle for this key"):

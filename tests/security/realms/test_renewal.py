@@ -339,5 +339,5 @@ async def test_an_enroller_that_is_away_is_asked_again(world: World) -> None:
 
 
 async def test_a_folder_without_a_realm(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationError, match="agentbus realm init makes a realm"):
+    with pytest.raises(ConfigurationError, match="create a realm with agentbus realm init"):
         Enroller(tmp_path)

@@ -247,11 +247,11 @@ def _lines(report: Report, signed: bool, anchored: int) -> Iterator[str]:
     if report.pending and checkpoint is None:
         yield f"there is no checkpoint yet; the journal has {report.pending} records"
     elif report.pending:
-        yield f"{report.pending} more are under no checkpoint yet"
+        yield f"{report.pending} more records are not covered by a checkpoint yet"
     for finding in report.findings[:LISTED]:
         yield f"wrong: {finding.text}"
     if len(report.findings) > LISTED:
-        yield f"wrong: and {len(report.findings) - LISTED} things more"
+        yield f"wrong: and {len(report.findings) - LISTED} more findings"
     if report.ok and checkpoint is not None:
         yield _confirmed(max(report.witnessed, anchored), checkpoint.size)
     elif report.first_broken is not None:

@@ -68,7 +68,7 @@ def get(arguments: Namespace) -> int:
 def _refusal(error: TargetDiffers, path: Path, *, into: bool) -> ContentFailed:
     if into:
         return ContentFailed(
-            f"{path} is there already: name the new file or folder with -o PATH, or replace it with"
+            f"{path} already exists. Name the new file or folder with -o PATH, or replace it with"
             f" -o {shell_word(path)} --replace"
         )
     inside = f", or write into it with -o {shell_word(f'{path}{os.sep}')}" if path.is_dir() else ""

@@ -57,7 +57,7 @@ def _artifact(store: BlockStore, address: str) -> Cid:
 def _show(arguments: Namespace, root: Cid, found: Lineage) -> int:
     if all(step.claim is None for step in found.steps):
         what = "that anything was made from" if arguments.made_from else "about the origin of"
-        raise ContentNotFound(f"this store has no statement {what} {root}: put(..., made_from=[...]) states it")
+        raise ContentNotFound(f"this store has no statement {what} {root}. Record one with put(..., made_from=[...])")
     if arguments.json:
         for each in records(found):
             record(each)

@@ -82,7 +82,10 @@ def execute(arguments: Namespace) -> int:
     if arguments.batch_signatures is not None:
         given.append("batch_signatures")
     if arguments.cluster is not None and given:
-        raise UsageError(f"--cluster stands alone. Change --{given[0].replace('_', '-')} in a separate command")
+        raise UsageError(
+            "--cluster cannot be combined with other changes. "
+            f"Change --{given[0].replace('_', '-')} in a separate command"
+        )
     if (arguments.host or arguments.listen) and arguments.cluster is None:
         raise UsageError("--host goes with --cluster. To move a server, use agentbus realm renew --host")
     if arguments.cluster is None and not given:

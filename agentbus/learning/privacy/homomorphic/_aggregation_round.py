@@ -87,7 +87,7 @@ class EncryptingLearner:
             return self._cipher.encrypt(to_integers(self._scaled, self._samples, *POWER.unpack(body)))
         if step == DECRYPT and self._cipher:
             return self._cipher.decrypt(body).astype("<i4", copy=False).tobytes()
-        raise ValueError(f"a message of step {step!r} that is false or out of turn")
+        raise ValueError(f"a message of step {step!r} is invalid or out of order")
 
     def _fit(self, body: bytes, change: Vector, samples: int) -> bytes:
         try:
@@ -109,7 +109,7 @@ def _make(publics: bytes) -> bytes:
     try:
         sealed = [SealedBox(PublicKey(public)).encrypt(key) for public in each]
     except (CryptoError, TypeError) as error:
-        raise ValueError(f"a false public key: {error}") from None
+        raise ValueError(f"an invalid public key: {error}") from None
     return b"".join(sealed) + SecretBox(key).encrypt(new_key())
 
 

@@ -55,7 +55,7 @@ class Masks:
                 f"masks(threshold={self.threshold}) with {len(names)} learners: use more than half of them"
             )
         if len(names) < self.threshold:
-            raise ValueError(f"{len(names)} learners are there, and threshold={self.threshold}")
+            raise ValueError(f"{len(names)} learners are available, but threshold={self.threshold}")
         from ._coordinator_side import MaskedRound
 
         return MaskedRound(names, size, self.threshold)
@@ -73,7 +73,9 @@ def masks(threshold: int) -> Masks:
         ConfigurationError: `threshold` is below 2, or the extra ``security`` is not installed.
     """
     if count("threshold", threshold) < 2:
-        raise ConfigurationError(f"threshold={threshold}: use 2 or more, as the sum of one change is that change")
+        raise ConfigurationError(
+            f"threshold={threshold} is too small. Use 2 or more, because a sum of one update reveals that update."
+        )
     _check_installed()
     return Masks(count("threshold", threshold))
 

@@ -134,7 +134,7 @@ class MaskedRound:
             _, pairwise, own = messages.slices(self._keys[at], SIZE)
             dropped = at not in self._summed
             if secret.public(found) != (pairwise if dropped else own):
-                raise ValueError(f"the shares of {self._roster[at]}'s secret are false")
+                raise ValueError(f"the shares of {self._roster[at]}'s secret are invalid")
             if not dropped:
                 minus.append(secret.stream(secret.as_bytes(found), self._round_id))
                 continue

@@ -58,7 +58,7 @@ def left(data: bytes, threshold: int, of: Collection[int]) -> list[int]:
     """Decode `flags`. Raises `ValueError` if fewer than `threshold` learners remain, or one is not among `of`."""
     found = [at for at, flag in enumerate(data) if flag]
     if max(data, default=0) > 1 or not set(found) <= set(of):
-        raise ValueError("learners that can't be there")
+        raise ValueError("the list of remaining learners is invalid")
     if len(found) < threshold:
         raise ValueError(f"{len(found)} learners are left, and threshold={threshold}")
     return found
