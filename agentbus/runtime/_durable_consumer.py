@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from types import MethodType
 
 from google.protobuf.message import DecodeError
 
@@ -52,7 +53,7 @@ class ReturnedJob(JobView):
 class DurableConsumer:
     """Consumes, decodes and verifies the durable events that match `topic`, and passes them to one worker."""
 
-    __slots__ = ("_bus", "_name", "_offer", "_realm", "_spec", "_topic", "_type", "_worker")
+    __slots__ = ("_bus", "_name", "_on_claim", "_realm", "_spec", "_topic", "_type", "_worker")
 
     def __init__(self, bus: Bus, realm: NodeView, spec: OnSpec, topic: str, worker: DurableWorker) -> None:
         self._bus = bus
@@ -60,7 +61,7 @@ class DurableConsumer:
         self._spec = spec
         self._topic = topic
         self._worker = worker
-        self._offer = worker.offer  # bound once, because every signed event keeps it until its claim is stored
+        self._on_claim = partial(self._claimed, worker.offer)
         self._type = full_name(spec.type)
         self._name = f"{worker.durable}--{type_token(self._type)}"
 
@@ -98,10 +99,12 @@ class DurableConsumer:
         inbound = self._decoded(job, self._type)
         if inbound is None:
             return
-        if inbound.opened is None:
+        opened, guard = inbound.opened, self._bus.guard
+        if opened is None or guard is None:
             self._worker.offer(inbound)
         else:
-            self._claim(self._name, inbound, self._offer)
+            # A bound method is one object and a `partial` is four. Hundreds of them wait for the garbage collector.
+            guard.claim(self._name, opened, job, MethodType(self._on_claim, inbound))
 
     def _decoded(self, job: Job, type_name: str) -> Inbound | None:
         """Decodes an event. Returns None if the event was postponed or dead-lettered."""
@@ -113,20 +116,10 @@ class DurableConsumer:
             self._worker.give_up_unread(job, error)
         return None
 
-    def _claim(self, consumer: str, inbound: Inbound, then: Callable[[Inbound], None]) -> None:
-        """Passes an event to `then`, unless its signature shows that it is a replay."""
-        job, guard = inbound.job, self._bus.guard
-        assert job is not None
-        if inbound.opened is None or guard is None:
-            then(inbound)
-            return
-
-        guard.claim(consumer, inbound.opened, job, partial(self._claimed, inbound, then))
-
     def _claimed(
-        self, inbound: Inbound, then: Callable[[Inbound], None], job: Job, error: AgentBusError | None
+        self, then: Callable[[Inbound], None], inbound: Inbound, job: Job, error: AgentBusError | None
     ) -> None:
-        """Acts on the guard's decision about a delivery. `job` replaces the original job for acknowledgement."""
+        """Passes an event to `then`, unless the guard has refused it. `job` replaces the original job."""
         inbound.job = job
         if error is None:
             then(inbound)
@@ -145,12 +138,14 @@ class DurableConsumer:
         inbound = self._decoded(job, RETURNED)
         if inbound is None:
             return
-        opened = inbound.opened
-        if self._bus.guard is not None and (opened is None or opened.role != OPERATOR):
+        opened, guard = inbound.opened, self._bus.guard
+        if guard is None:
+            self._unwrap(inbound)
+        elif opened is None or opened.role != OPERATOR:
             who = inbound.frame.source or "a foreign client"
             self._worker.give_up_unread(job, Unauthorized(f"{who} is not an operator, and may not retry dead letters"))
-            return
-        self._claim(f"{self._name}--returned", inbound, self._unwrap)
+        else:
+            guard.claim(f"{self._name}--returned", opened, job, partial(self._claimed, self._unwrap, inbound))
 
     def _unwrap(self, inbound: Inbound) -> None:
         job = inbound.job

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..transports._interface import Job, Opened, Repeated
-from ._replay_claim_store import ClaimedJob, ClaimStore, page_of
+from ._replay_claim_store import ClaimStore, page_of
 from ._replay_claims import FIRST, ClaimVerdict
 
 
@@ -22,14 +22,31 @@ class ClaimCounters(Protocol):
 class PendingClaim:
     """The claim of one delivery, which is completed when the delivery is acknowledged or discarded.
 
-    Hundreds of deliveries wait for their claims at once. This one object is therefore also the store's `Claimant`,
-    because the garbage collector would scan every further object of each delivery.
+    Hundreds of deliveries wait for their claims at once. This one object is therefore both the store's `Claimant` and
+    the `Job` that the worker settles, because the garbage collector would scan every further object of each delivery.
 
     Args:
         consumer, opened, job, then: See `FrameGuard.claim`.
     """
 
-    __slots__ = ("_consumer", "_counters", "_source", "_store", "_then", "issued_us", "job", "number", "page", "stream")
+    __slots__ = (
+        "_consumer",
+        "_counters",
+        "_source",
+        "_store",
+        "_then",
+        "attempt",
+        "body",
+        "headers",
+        "issued_us",
+        "job",
+        "number",
+        "page",
+        "sequence",
+        "stored_at",
+        "stream",
+        "subject",
+    )
 
     def __init__(
         self,
@@ -41,6 +58,9 @@ class PendingClaim:
         then: Callable[[Job, AgentBusError | None], None],
     ) -> None:
         self.job = job
+        self.subject, self.body, self.headers = job.subject, job.body, job.headers
+        self.sequence, self.attempt = job.sequence, job.attempt
+        self.stored_at: object = getattr(job, "stored_at", None)
         self._store = store
         self._counters = counters
         self._consumer = consumer
@@ -56,10 +76,10 @@ class PendingClaim:
         assert then is not None
         job, counters = self.job, self._counters
         if verdict is FIRST:
-            then(ClaimedJob(job, self._complete), None)
+            then(self, None)
         elif verdict is ClaimVerdict.AGAIN:
             counters.again += 1
-            then(ClaimedJob(job, self._complete), None)
+            then(self, None)
         elif isinstance(verdict, AgentBusError):
             then(job, verdict)
         elif verdict is ClaimVerdict.FULL:
@@ -72,5 +92,16 @@ class PendingClaim:
             refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
             then(job, refusal(f"a durable frame of {self._source!r} on {job.subject!r}: {verdict.value}"))
 
-    def _complete(self) -> None:
-        self._store.complete(self._consumer, self.page, self.stream, self.number, self.job.sequence)
+    def ack(self) -> None:
+        self.job.ack()
+        self._store.complete(self._consumer, self.page, self.stream, self.number, self.sequence)
+
+    def discard(self) -> None:
+        self.job.discard()
+        self._store.complete(self._consumer, self.page, self.stream, self.number, self.sequence)
+
+    def retry(self, delay_s: float = 0.0) -> None:
+        self.job.retry(delay_s)
+
+    def progress(self) -> None:
+        self.job.progress()

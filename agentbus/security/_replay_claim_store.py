@@ -32,7 +32,7 @@ from typing import NamedTuple, Protocol
 
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
-from ..transports._interface import Job, StoredMessage, Transport
+from ..transports._interface import Job, JobView, StoredMessage, Transport
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
 from ._replay_claims import ClaimVerdict
 
@@ -40,6 +40,9 @@ MAX_BYTES = SEEN_BYTES
 """The largest size of the stream. When it is full nothing can be claimed."""
 BATCH = 1024
 """The maximum number of deliveries in a batch."""
+ENOUGH = 128
+"""A batch of this size is written even if more deliveries are arriving. It is half of the events that a worker fetches,
+so the other half can be handled during the write."""
 CACHED = 1024
 """The number of pages that are cached in memory."""
 ATTEMPTS = 64
@@ -209,6 +212,10 @@ class ClaimStore:
 
     async def _judge(self, consumer: str, line: _ConsumerBacklog) -> None:
         """Judge a batch of pending deliveries, and call their callbacks."""
+        # The transport parses a long burst in slices. A write costs as much as a dozen events, so let the batch grow.
+        waiting = 0
+        while waiting < (waiting := len(line.deliveries)) < ENOUGH:
+            await asyncio.sleep(0)
         batch = line.deliveries[:BATCH]
         del line.deliveries[:BATCH]
         pages: dict[str, list[Claimant]] = {}
@@ -314,31 +321,19 @@ def page_of(key: bytes, epoch: int, source: str, subject: str) -> tuple[str, byt
     return f"{sha256(key).hexdigest()[:32]}{stream[-1] % PAGES:02x}", stream[:NAME_BYTES]
 
 
-class ClaimedJob:
-    """A delivery that calls `done` when it is acknowledged or discarded. Implements `Job`.
+class ClaimedJob(JobView):
+    """A delivery that calls `done` when it is acknowledged or discarded. Kept for programs that use version 0.1."""
 
-    It copies the job's attributes, which a worker reads several times for each event.
-    """
-
-    __slots__ = ("_done", "_job", "attempt", "body", "headers", "sequence", "stored_at", "subject")
+    __slots__ = ("_done",)
 
     def __init__(self, job: Job, done: Callable[[], None]) -> None:
-        self._job = job
+        super().__init__(job)
         self._done = done
-        self.subject, self.body, self.headers = job.subject, job.body, job.headers
-        self.sequence, self.attempt = job.sequence, job.attempt
-        self.stored_at: object = getattr(job, "stored_at", None)
 
     def ack(self) -> None:
-        self._job.ack()
+        super().ack()
         self._done()
-
-    def retry(self, delay_s: float = 0.0) -> None:
-        self._job.retry(delay_s)
 
     def discard(self) -> None:
-        self._job.discard()
+        super().discard()
         self._done()
-
-    def progress(self) -> None:
-        self._job.progress()
