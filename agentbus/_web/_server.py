@@ -152,7 +152,6 @@ class _GuardedProtocol(H11Protocol):
     """uvicorn's HTTP/1.1 connection, with a connection limit and with time limits for a client that stalls."""
 
     app: Any
-    app_state: dict[str, Any]
 
     def __init__(
         self,
@@ -174,7 +173,6 @@ class _GuardedProtocol(H11Protocol):
         self._refused = len(self.connections) >= self._max_connections
         super().connection_made(transport)
         self._transports.add(transport)
-        self.app_state["abort"] = self._abort
         if not self._refused:
             self._timer = self.loop.call_later(self._patience_s / 4, self._check_progress)
             return
@@ -190,7 +188,7 @@ class _GuardedProtocol(H11Protocol):
         self._transports.discard(self.transport)
         super().connection_lost(exc)
         self._unset_keepalive_if_required()
-        self.app, self.app_state = self._application, {}  # Both referred to this object, which made cycles.
+        self.app = self._application  # `_run` refers to this object. See there why a cycle matters.
 
     def data_received(self, data: bytes) -> None:
         if self._refused:
@@ -229,7 +227,11 @@ class _GuardedProtocol(H11Protocol):
         self.transport.abort()
 
     async def _run(self, scope: Any, receive: Any, send: Any) -> None:
+        scope["state"]["abort"] = self._abort
         try:
             await self._application(scope, receive, send)
         except asyncio.CancelledError:
             self._abort()  # The task ends here. uvicorn would log its cancellation as an error.
+        finally:
+            # This object keeps the scope. `short_pauses` may have frozen both, and frozen cycles are rarely collected.
+            del scope["state"]["abort"]

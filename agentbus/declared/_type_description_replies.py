@@ -37,15 +37,15 @@ def described(names: Iterable[str], own: Iterable[type[Message]]) -> TypeDescrip
 def files_of(descriptors: Iterable[Any]) -> list[FileDescriptorProto]:
     """Return the files that define the given types, each after the files that it imports."""
     files: dict[str, FileDescriptorProto] = {}
-
-    def add(file: Any) -> None:
-        if file.name in files:
-            return
-        for needed in file.dependencies:
-            add(needed)
-        files[file.name] = FileDescriptorProto()
-        file.CopyToProto(files[file.name])
-
     for descriptor in descriptors:
-        add(descriptor.file)
+        _add_file(files, descriptor.file)
     return list(files.values())
+
+
+def _add_file(files: dict[str, FileDescriptorProto], file: Any) -> None:
+    if file.name in files:
+        return
+    for needed in file.dependencies:
+        _add_file(files, needed)
+    files[file.name] = FileDescriptorProto()
+    file.CopyToProto(files[file.name])

@@ -75,7 +75,7 @@ class GuardCounters:
         skipped, late: Live frames that were missing when a later frame of their stream arrived, and those that arrived
             afterwards. ``skipped - late`` frames are lost or still in transit.
         again: Durable frames that were redelivered and accepted.
-        copies: Durable frames that had been completed before, or that somebody stored a second time.
+        copies: Durable frames that had been completed before, or that were stored a second time.
         forgotten: Durable frames of streams that are no longer remembered. They are copies, or were overtaken by about
             ten thousand other streams of their key.
         ignored: Frames of keys that the node's watcher ignores.

@@ -39,7 +39,7 @@ class Result:
         open: requests that were still pending when the test ended.
         dropped: messages that were dropped because an agent's mailbox was full.
         since_due: latencies from the time at which a message was due. `since_sent` counts from the time it was sent.
-        sent_seconds, seconds: the number of messages that arrived in each second.
+        seconds: the number of messages that arrived in each second.
     """
 
     settings: Settings

@@ -26,7 +26,7 @@ INTERRUPTED = 130
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the test and print the results. Return 1 if a lost or duplicated message violates a delivery guarantee."""
+    """Run the test and print the results. Return 1 if a delivery guarantee is violated, or a process grows."""
     parser = argparse.ArgumentParser(prog="python -m bench.soak", description=__doc__)
     parser.add_argument(
         "--duration", type=float, default=DURATION_S, metavar="S", help="duration in seconds (default: %(default)g)"
@@ -47,7 +47,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         console.print(line, markup=False, highlight=False, soft_wrap=True)
     if asked.json:
         asked.json.write_text(json.dumps(asdict(outcome), indent=1) + "\n")
-    return int(report.wrong(outcome.rows))
+    return int(report.wrong(outcome.rows) or report.grows(outcome, plan))
 
 
 if __name__ == "__main__":

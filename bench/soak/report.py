@@ -25,6 +25,12 @@ def processes(outcome: Outcome, plan: Plan) -> Table:
     return table
 
 
+def grows(outcome: Outcome, plan: Plan) -> bool:
+    """Whether a process grew by more than its limits. A short run cannot show that."""
+    sampled = (*outcome.vitals, *outcome.service_vitals.values())
+    return plan.tells_growth and any(grown(quarters(samples)) for samples in sampled)
+
+
 def _columns(medians: Sequence[Vitals]) -> Iterator[str]:
     yield ", ".join(f"{each.memory / MIB:.1f}" for each in medians) + " MiB"
     for name in Vitals._fields[1:]:

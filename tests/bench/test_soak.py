@@ -82,3 +82,5 @@ def test_the_end_is_a_table_of_what_each_process_needs_and_of_the_messages() -> 
     assert "requests 3 2 1 0 0 yes" in lines
     assert next(report.remarks(outcome)) == "requests: 1 Busy"
     assert not report.wrong(outcome.rows)
+    assert report.grows(outcome, lasting(1200.0))
+    assert not report.grows(outcome, lasting(60.0))

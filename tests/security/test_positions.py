@@ -98,6 +98,17 @@ async def test_a_claim_is_known_to_all_nodes_and_written_before_it_is_told(url: 
         assert await two.verdict(1, 10) is ClaimVerdict.DONE
 
 
+async def test_deliveries_of_consecutive_loop_iterations_share_one_write(url: str) -> None:
+    async with desks(url) as (one, _):
+        for number in range(1, 21):
+            one.deliver(number, 100 + number)
+            await asyncio.sleep(0)
+        await until(lambda: len(one.said) == 20)
+        page = await one.transport.last("agentbus_city_seen", "city.seen.one.c.s")
+        assert page is not None
+        assert page.sequence == 1
+
+
 async def test_who_takes_over_goes_on_where_another_has_ended(url: str) -> None:
     async with desks(url) as (one, two):
         for number in (1, 2):

@@ -1,7 +1,9 @@
 """The shared HTTP server: its checks of requests, and its limits for clients that stall."""
 
 import asyncio
+import gc
 import json
+import weakref
 from contextlib import asynccontextmanager, suppress
 
 import httpx
@@ -11,6 +13,7 @@ from starlette.routing import Route
 
 from agentbus._web import WebServer, web_app
 from agentbus.errors import ConfigurationError
+from tests.waiting import until
 
 
 async def size(request):
@@ -58,6 +61,23 @@ async def test_proxy_may_keep_or_remove_the_path_prefix():
     async with serving(public_url="https://bus.example/agents/") as client:
         for path in ("/agents/size", "/agents/agents/size"):
             assert (await client.post(path, headers=headers, content=b"abc")).text == "3"
+
+
+async def test_closed_connection_is_freed_without_the_garbage_collector():
+    """`short_pauses` freezes live objects, so a cycle in each connection would make a server grow."""
+    connections = []
+
+    async def remember(request):
+        connections.append(weakref.ref(request.state.abort.__self__))
+        return Response("ok")
+
+    gc.disable()
+    try:
+        async with serving(Route("/remember", remember)) as client:
+            assert (await client.get("/remember", headers={"Connection": "close"})).text == "ok"
+            await until(lambda: connections[0]() is None)
+    finally:
+        gc.enable()
 
 
 async def test_body_is_limited_in_size_and_depth():
