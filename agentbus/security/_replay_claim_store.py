@@ -214,7 +214,8 @@ class ClaimStore:
         """Judge a batch of pending deliveries, and call their callbacks."""
         # The transport parses a long burst in slices. A write costs as much as a dozen events, so let the batch grow.
         waiting = 0
-        while waiting < (waiting := len(line.deliveries)) < ENOUGH:
+        while waiting < len(line.deliveries) < ENOUGH:
+            waiting = len(line.deliveries)
             await asyncio.sleep(0)
         batch = line.deliveries[:BATCH]
         del line.deliveries[:BATCH]
