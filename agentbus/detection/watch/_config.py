@@ -16,9 +16,10 @@ class WatchConfig:
 
     Attributes:
         report_s: seconds between two reports of a node's load.
-        probe_s: seconds between two probes. With n nodes, each node probes each other node every (n - 1) * probe_s. Two
-            such periods must fit into `stale_s`, or the probe results are never compared. The defaults allow up to 13
-            nodes.
+        probe_s: seconds between two probes. With n nodes, each node probes each other node about every
+            (n - 1) * probe_s seconds. If that interval is longer than half of `stale_s`, a witness may have no recent
+            result, and then cannot confirm an accusation. With the defaults, probe results are compared reliably in
+            fleets of up to 13 nodes. For a larger fleet, lower `probe_s` or raise `stale_s`.
         fanout: the number of nodes that receive each report, or 0 for all nodes. With k of n nodes, each report costs k
             messages, whatever the size of the fleet. The recipients are drawn at random each time, so `stale_s` should
             be at least 3 * report_s * n / k.
