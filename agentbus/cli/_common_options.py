@@ -29,9 +29,9 @@ def add_link(parser: ArgumentParser, *, realm: str | None = REALM, realm_help: s
     """Add ``--url``, ``--realm`` and ``--identity``. `settle` resolves them after parsing."""
     parser.add_argument(
         "--url",
-        help="the broker's address: nats://[USER:PASSWORD@]HOST:PORT, tls://... or embedded://[NAME]. Put a URL "
-        "with a password into AGENTBUS_URL, because other users can see command lines (default: "
-        "$AGENTBUS_URL, otherwise embedded://)",
+        help="the broker's address: nats://[USER:PASSWORD@]HOST:PORT, tls://... or embedded://[NAME]. If the URL "
+        "contains a password, set AGENTBUS_URL instead, because other users of the machine can see command lines "
+        "(default: $AGENTBUS_URL, otherwise embedded://)",
     )
     default = f" (default: {realm})" if realm else ""
     parser.add_argument("--realm", help=realm_help + default)
@@ -89,7 +89,8 @@ def add_types(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="load message types from this descriptor set, made by protoc --include_imports -o FILE; repeatable",
+        help="load message types from this protobuf descriptor set, which 'protoc --include_imports -o FILE' writes; "
+        "repeatable",
     )
     parser.add_argument(
         "--proto",

@@ -1,10 +1,13 @@
 """Show the spending on language models, and release the reservations of killed processes.
 
-ls shows how much each agent, team, session and turn has spent. It also shows the amounts that nodes have reserved for
-running calls.
+Before each model call, a node reserves part of a budget for the call. If the node's process is killed, that amount
+stays reserved.
 
-free releases the amounts that are still reserved by processes that have ended. The cost of their last calls is not
-counted. In a realm with identities, free needs an identity that is enrolled for the name of the budget's owner.
+'ls' shows how much each agent, team, session and turn has spent, and how much is reserved.
+
+'free' releases the amounts that are still reserved by processes that have ended. The cost of their last calls is not
+charged to the budget. In a realm with identities, 'free' needs an identity whose enrolment includes the name of the
+budget's owner.
 """
 
 from __future__ import annotations

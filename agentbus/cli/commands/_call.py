@@ -1,17 +1,17 @@
 """Send a request to an agent and print the reply. Both are written in protobuf's JSON format.
 
-TYPE is the full or short name of the request type, or the name of the behavior that handles it. The agent describes its
-own types, so you do not need its Python code. With --any, leave out AGENT; the request then goes to any agent that
-handles TYPE.
+TYPE is the full or short name of the request type, or the name of the behavior that handles it. The command fetches the
+type definitions from the agent, so you do not need the agent's Python code. With --any, leave out AGENT; the request
+then goes to any agent that handles TYPE.
 
-JSON is the request, and defaults to {}. Write - to read it from standard input (up to 256 MiB). If the type is known,
-for example from --import, --descriptors or --proto, the JSON is checked before it is sent, and misspelt fields are
-reported.
+JSON is the request, and defaults to {}. Pass '-' to read it from standard input (up to 256 MiB). If the command has the
+type's definition, for example from --import, --descriptors or --proto, the JSON is checked before it is sent, and
+misspelt fields are reported.
 
 A streaming reply is printed chunk by chunk, as it arrives.
 
-A behavior with a price needs --pay. The command then pays from the escrow account that has the same name as the
-buyer, and reports the amount on standard error. 'agentbus hire ls' shows the prices.
+To call a behavior that has a price, add --pay. The command pays from your escrow account (see --buyer and --account),
+and prints the amount on standard error. 'agentbus hire ls' shows the prices.
 """
 
 from __future__ import annotations
@@ -57,11 +57,18 @@ def configure(parser: ArgumentParser) -> None:
     )
     paying = parser.add_argument_group("paying")
     paying.add_argument(
-        "--pay", type=count, metavar="LIMIT", help="hire a priced behavior, and pay at most LIMIT ticks"
+        "--pay",
+        type=count,
+        metavar="LIMIT",
+        help="pay up to LIMIT for the call, in ticks (the escrow ledger's unit of money)",
     )
-    paying.add_argument("--buyer", metavar="NAME", help=f"the buyer's name if there is no identity (default: {NAME})")
-    paying.add_argument("--account", metavar="NAME", help="the account that pays (default: the buyer's name)")
-    paying.add_argument("--ledger", metavar="NAME", help="the escrow ledger (default: escrow)")
+    paying.add_argument(
+        "--buyer", metavar="NAME", help=f"your name as the buyer, if you connect without an identity (default: {NAME})"
+    )
+    paying.add_argument("--account", metavar="NAME", help="the escrow account to pay from (default: the buyer's name)")
+    paying.add_argument(
+        "--ledger", metavar="NAME", help="the name of the escrow ledger that holds the account (default: escrow)"
+    )
     add_link(parser)
     add_types(parser)
 

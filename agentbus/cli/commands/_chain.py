@@ -1,10 +1,13 @@
-"""Deploy the smart contracts of agentbus on an EVM chain, and take back the coins of expired tabs. No broker is needed.
+"""Deploy the smart contracts of agentbus on an Ethereum-compatible (EVM) blockchain, and reclaim unspent coins.
 
-'deploy anchor' and 'deploy tabs' send the named contract to the chain, and print its address. An anchor contract stores
-the Merkle root of an audit log, and accepts new roots only from the key that deployed it.
+'deploy anchor' and 'deploy tabs' each deploy one contract, and print its address. An anchor contract stores the Merkle
+root of an audit log, and accepts new roots only from the key that deployed it. A tabs contract holds tabs, which are
+payment channels in which a buyer locks coins to pay a seller.
 
-'reclaim ADDRESS' finds the tabs (payment channels) that the key has opened in the contract at ADDRESS. It takes back
-the coins of expired tabs, and lists the tabs that are still locked.
+'reclaim ADDRESS' finds the tabs that were opened with your --key in the contract at ADDRESS. It takes back the coins
+that remain in expired tabs, and lists the tabs that are still locked.
+
+No broker is needed.
 """
 
 from __future__ import annotations
@@ -29,13 +32,13 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "contract",
         metavar="CONTRACT",
-        help="with deploy: anchor or tabs; with reclaim: the address of a tabs contract",
+        help="with deploy: 'anchor' or 'tabs'; with reclaim: the address of a tabs contract",
     )
     parser.add_argument("--rpc", required=True, metavar="URL", help="the chain's JSON-RPC endpoint")
     parser.add_argument(
         "--key", required=True, metavar="FILE", help="a file with the private key, as 64 hexadecimal digits"
     )
-    parser.add_argument("--chain-id", type=count, metavar="N", help="fail unless the chain has this id")
+    parser.add_argument("--chain-id", type=count, metavar="N", help="fail unless the blockchain has this chain ID")
     parser.add_argument(
         "--timeout",
         type=seconds,

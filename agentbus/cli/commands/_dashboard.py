@@ -1,9 +1,11 @@
 """Serve a web page that shows a realm's problems, nodes and conversations, and its history of the last 24 hours.
 
-On the page you can retry or drop dead letters, cancel durable turns, and, with --key, approve or refuse calls. Open the
-link that the command prints. The link contains the access token, which is kept in AGENTBUS_HOME.
+On the page you can retry or delete dead letters (durable events that failed), and cancel durable turns. With --key, you
+can also approve or reject the calls that need human approval. Open the link that the command prints. The link contains
+the access token, which is stored in the folder $AGENTBUS_HOME.
 
-In a realm with identities, the role operator sees and may do everything. This command needs the web extra.
+In a realm with identities, connect with an identity that has the role 'operator' to see all data and use all controls.
+This command needs the extra `web`.
 """
 
 from __future__ import annotations
@@ -29,12 +31,20 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
     parser.add_argument("--port", type=port, default=PORT, help=f"the port, or 0 for any free port (default: {PORT})")
     parser.add_argument(
-        "--public-url", metavar="URL", help="the address of a proxy in front of the dashboard; it may have a path"
+        "--public-url",
+        metavar="URL",
+        help="the URL of a reverse proxy in front of the dashboard; the URL may include a path",
     )
-    parser.add_argument("--read-only", action="store_true", help="remove all controls")
+    parser.add_argument(
+        "--read-only", action="store_true", help="only show information, without the controls that change anything"
+    )
     parser.add_argument("--notify", metavar="URL", help="post each new problem to this webhook, as JSON")
-    parser.add_argument("--key", metavar="FILE", help="the key that signs approvals; its mode must be 0600")
-    parser.add_argument("--enrolment", metavar="FILE", help="the file with the key's signed enrolment")
+    parser.add_argument(
+        "--key", metavar="FILE", help="the file with the key that signs approvals; the file's mode must be 0600"
+    )
+    parser.add_argument(
+        "--enrolment", metavar="FILE", help="the file with the enrolment (signed certificate) for --key"
+    )
     add_link(parser)
     add_types(parser)
 

@@ -54,8 +54,8 @@ def configure(parser: ArgumentParser) -> None:
         "--durable",
         default="",
         metavar="NAME",
-        help="with retry: deliver to this durable subscription. Needed for older dead letters, which do not record "
-        "their subscription",
+        help="with retry: deliver to this durable subscription. This option is needed for dead letters from older "
+        "agentbus versions, which do not record their subscription",
     )
     add_link(parser)
     add_types(parser)

@@ -1,13 +1,16 @@
 """Run a demo in which agents in several processes detect anomalies in Space Shuttle telemetry, or in your own data.
 
-`agentbus demo heal` shows a network that repairs itself while its agents and brokers are killed, paused, corrupted,
-slowed down and disconnected.
+`agentbus demo heal` shows a network that repairs itself while the demo kills a broker, and kills, pauses, corrupts,
+slows down and disconnects agents.
 
 `agentbus demo learn` shows agents that learn together to recognize handwritten digits.
 
 `agentbus demo team` shows language-model agents that solve a task together.
 
-The demos need an extra: pip install 'agentbus-network[demo]'.
+All demos need the extra `demo`: pip install 'agentbus-network[demo]'.
+
+`agentbus demo team` also needs the extra `security`, and so does any demo with --secure, such as `agentbus demo heal
+--secure`: pip install 'agentbus-network[demo,security]'.
 """
 
 from __future__ import annotations

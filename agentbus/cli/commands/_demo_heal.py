@@ -1,8 +1,8 @@
 """Run the self-healing demo, in which a network of agents repairs itself.
 
-Twelve agents and three brokers score Space Shuttle telemetry for anomalies. Meanwhile, they are killed, paused,
-corrupted, slowed down and disconnected. At the end, the result must equal the result of a simple loop over the same
-data. The demo takes about 90 seconds.
+Twelve agents, connected by three brokers, detect anomalies in Space Shuttle telemetry. Meanwhile, the demo kills a
+broker, and kills, pauses, corrupts, slows down and disconnects agents. At the end, the demo checks that the agents have
+computed the same result as a simple loop over the same data. The demo takes about 90 seconds.
 """
 
 from __future__ import annotations

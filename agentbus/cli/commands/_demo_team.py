@@ -1,10 +1,12 @@
 """Run the demo of a team of language-model agents.
 
-A planner splits a task into subtasks. Three workers bid for them and work in parallel. One worker uses another agent's
-tool, one asks for your approval, and two are killed and replaced. The demo takes about 20 seconds.
+A planner splits a task into subtasks. Three workers bid for the subtasks and work in parallel. One worker uses another
+agent's tool, one asks for your approval, and two are killed and replaced. The demo takes about 20 seconds.
 
-A scripted model provides the answers, unless you set OPENAI_BASE_URL to a model server. The demo needs two extras: pip
-install 'agentbus-network[demo,security]'.
+By default, the language model is simulated with scripted answers. To use a real model, set OPENAI_BASE_URL to the URL
+of a model server.
+
+The demo needs two extras: pip install 'agentbus-network[demo,security]'.
 """
 
 from __future__ import annotations

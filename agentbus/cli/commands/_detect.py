@@ -4,11 +4,12 @@ By default, the file needs the columns timestamp and value. Lines above the head
 number of seconds, or a date and time such as 2014-04-01 00:00:00 (UTC unless it has a time zone). Use --columns to
 score other columns.
 
-For each input row, the command writes a row timestamp,value,score. Scores range from 0 (normal) to 1 (very unusual). A
-row without a value scores 0. A note on standard error reports how the file was interpreted.
+For each input row, the command writes a CSV row with the columns timestamp, value and score. Scores range from 0
+(normal) to 1 (very unusual). A row without a value scores 0. A note on standard error reports how the file was
+interpreted.
 
-A line can have up to 16,777,216 characters. Standard input and pipes are processed as they arrive, so they may be
-endless.
+A line can have up to 16,777,216 characters. Rows from standard input or a pipe are processed as they arrive, so the
+input may be endless.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ def configure(parser: ArgumentParser) -> None:
         "--unit",
         default="",
         choices=["s", "ms", "us", "ns"],
-        help="the unit of numeric timestamps (default: guessed from their size)",
+        help="the unit of numeric timestamps (default: guessed from the magnitude of the numbers)",
     )
     parser.add_argument("--out", metavar="FILE", help="the file to write the scores to (default: standard output)")
 

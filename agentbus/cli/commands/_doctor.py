@@ -1,9 +1,12 @@
 """Check a realm after an upgrade, and show how to fix each problem. The command changes nothing.
 
-It checks the settings of the streams and the versions of the nodes. If you give the folder of a realm with identities,
-it also checks the servers' permissions, exports and configuration. If no node of an older version answers, it suggests
-batch signatures, with which several durable events share one signature. The exit status is 1 if a problem is found. A
-suggestion is not a problem.
+The command checks the settings of the broker's streams, and the agentbus version of each node.
+
+If you give the folder of a realm with identities, the command also checks the servers' permissions, NATS account
+exports and configuration. If no node with an older version replies, the command suggests that you enable batch
+signatures, which let several durable events share one signature.
+
+The exit status is 1 if a problem is found. The suggestion does not count as a problem.
 """
 
 from __future__ import annotations
@@ -45,7 +48,8 @@ def configure(parser: ArgumentParser) -> None:
         type=Path,
         nargs="?",
         metavar="DIR",
-        help="the folder of a realm with identities; it must contain offline/",
+        help="the folder of a realm with identities; it must contain the subfolder offline/ with the realm's secret "
+        "keys",
     )
     add_link(parser, realm_help="the realm to check, if DIR is not given")
     parser.add_argument(

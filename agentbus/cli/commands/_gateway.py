@@ -1,10 +1,10 @@
-"""Serve agents to the clients of MCP, A2A, OpenAI's chat API and plain HTTP, until SIGTERM or Ctrl-C.
+"""Let outside clients call agents over MCP, A2A, the OpenAI chat API and plain HTTP, until SIGTERM or Ctrl-C.
 
-The paths are /mcp, /a2a/AGENT, /v1, /agents/AGENT/BEHAVIOR and /openapi.json. The agents run elsewhere, and may start
-later.
+The URL paths are /mcp for MCP, /a2a/AGENT for A2A, /v1 for the chat API, and /agents/AGENT/BEHAVIOR and /openapi.json
+for plain HTTP. The command does not run the agents. Start them separately, before or after the gateway.
 
-With --new-client, add a client to the clients file, print its key once, and exit. The client may use the agents that
-you name, or all served agents if you name none.
+With --new-client, the command only adds a client to the --clients file, and prints the client's API key. The key is
+shown only once. The client may use the agents that you give as AGENT, or all of the gateway's agents if you give none.
 """
 
 from __future__ import annotations
@@ -31,12 +31,25 @@ def configure(parser: ArgumentParser) -> None:
         default="127.0.0.1",
         help="the address to listen on; an address other than loopback needs --clients (default: 127.0.0.1)",
     )
-    add("--clients", type=Path, metavar="FILE", help="the clients file; without it, no key is needed")
-    add("--new-client", metavar="NAME", help="add a client to the clients file, and print its key")
-    add("--public-url", metavar="URL", help="the address that clients use, if it is a proxy or another host name")
+    add(
+        "--clients",
+        type=Path,
+        metavar="FILE",
+        help="the file that lists the permitted clients; without this option, clients need no API key",
+    )
+    add("--new-client", metavar="NAME", help="add a client to the --clients file, print its API key, and exit")
+    add(
+        "--public-url",
+        metavar="URL",
+        help="the URL that clients use, if they connect through a proxy or a different host name",
+    )
     add("--tls-cert", metavar="FILE", help="serve HTTPS with this PEM certificate chain")
     add("--tls-key", metavar="FILE", help="the private key of the certificate")
-    add("--name", default="gateway", help="the agent name of the gateway; replicas share it (default: gateway)")
+    add(
+        "--name",
+        default="gateway",
+        help="the gateway's own name as an agent; replicas of one gateway use the same name (default: gateway)",
+    )
     add("--log-level", choices=LEVELS, default="warning", help="minimum log level (default: warning)")
     add_link(parser)
 

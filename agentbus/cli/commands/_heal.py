@@ -1,9 +1,9 @@
-"""Show the self-healing log, or preview the response to a fault.
+"""Show the self-healing log, or preview the actions for a fault.
 
-log lists the healing actions, oldest first, with the fault, the reason, the nodes that witnessed it and the outcome. If
-several nodes took the same action, it is shown in one line.
+'log' lists the healing actions, oldest first. Each line shows the fault, the reason, the nodes that confirmed the
+fault, and the outcome. If several nodes took the same action, the action is listed only once.
 
-dry-run shows the actions that the running nodes would take if a fault occurred now. It changes nothing.
+'dry-run' shows the actions that the running nodes would take if a fault occurred now. It changes nothing.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--fault",
         metavar="KIND",
-        help="with dry-run: the kind of fault, such as failed or slow (default: all known kinds)",
+        help="with dry-run: the kind of fault, such as 'failed' or 'slow' (default: all known kinds)",
     )
     parser.add_argument(
         "--agent", default="", metavar="NAME", help="with dry-run: the faulty agent (default: the whole node)"

@@ -1,7 +1,10 @@
 """List the services that agents offer for a price.
 
-ls shows each priced behavior with its prices in ticks: for a call, for each part of the reply, and for each byte of the
-reply. CREDIT is the most that a buyer may owe. Use 'agentbus call AGENT BEHAVIOR JSON --pay LIMIT' to hire one.
+'ls' lists each behavior that has a price. The columns show the price per call (CALL), per chunk of the reply (PART) and
+per byte of the reply (BYTE). CREDIT is the most that a buyer may owe. All amounts are in ticks, the smallest unit of
+money.
+
+To call such a behavior, use 'agentbus call AGENT BEHAVIOR JSON --pay LIMIT'.
 """
 
 from __future__ import annotations
@@ -27,7 +30,11 @@ def execute(arguments: Namespace) -> int:
 
 def _configure_ls(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--timeout", type=seconds, default=1.0, metavar="TIME", help="how long to wait for sellers (default: 1 s)"
+        "--timeout",
+        type=seconds,
+        default=1.0,
+        metavar="TIME",
+        help="how long to wait for agents to report their prices (default: 1 s)",
     )
     add_link(parser)
 
@@ -45,4 +52,4 @@ async def ls(arguments: Namespace) -> None:
         output.table(COLUMNS, [[str(each[column.lower()]) for column in COLUMNS] for each in found], NUMBERS)
 
 
-ACTS = {"ls": Subcommand(summary="list the priced behaviors", configure=_configure_ls, execute=blocking(ls))}
+ACTS = {"ls": Subcommand(summary="list the behaviors that have a price", configure=_configure_ls, execute=blocking(ls))}

@@ -1,12 +1,13 @@
 """Create, enroll, show, rotate and revoke the identities of nodes.
 
-An identity is a file with mode 0600 that holds a node's key and its permissions in a realm. `agentbus run --identity
+An identity is a file that holds a node's secret key and its enrolment. The enrolment is a signed certificate that gives
+the key a name and permissions in a realm. Only the file's owner may read the file (mode 0600). `agentbus run --identity
 FILE` runs a node with that identity.
 
 You can enroll an identity in two ways. With --realm-dir, you enroll it locally from the realm's folder. With --joiner,
 you send a request over the network to the realm's enroller, which is the agent that admits new nodes. Depending on the
-realm's settings, the enroller requires --join-key, --voucher or --token. If it requires a proof of work, the command
-computes it automatically.
+realm's settings, the enroller requires --join-key, --voucher or --token. If the enroller requires a proof of work, the
+command computes the proof automatically.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def configure(parser: ArgumentParser) -> None:
             "enroll": Subcommand(summary="enroll an identity in a realm", configure=_enroll_words, execute=_enroll),
             "rotate": Subcommand(summary="replace the key of an enrolled identity", configure=_file, execute=_rotate),
             "revoke": Subcommand(
-                summary="revoke an identity; this needs the realm's offline keys",
+                summary="revoke an identity; this needs the secret keys in the realm's subfolder offline/",
                 configure=_revoke_words,
                 execute=_revoke,
             ),
@@ -136,22 +137,22 @@ def _wanted_words(parser: ArgumentParser, *, required: bool) -> None:
     parser.add_argument("--node", required=required, metavar="NAME", help="the name of the node")
     parser.add_argument(
         "--role",
-        help="the node's role: agent or observer; with --realm-dir also operator, approver or enroller (default: "
-        "agent)",
+        help="the node's role: agent or observer. 'enroll --realm-dir' also accepts operator, approver and enroller "
+        "(default: agent)",
     )
     parser.add_argument(
         "--agent",
         action="append",
         default=[],
         metavar="NAME",
-        help="an agent that the node may host; with --realm-dir, '*' allows any agent; repeatable",
+        help="an agent that the node may host; repeatable. 'enroll --realm-dir' also accepts '*' for any agent",
     )
     parser.add_argument(
         "--job",
         action="append",
         default=[],
         metavar="NAME",
-        help="a sharding job that the node may work on; repeatable",
+        help="a sharded job that the node may work on; repeatable",
     )
 
 
@@ -244,20 +245,25 @@ def _enroll_words(parser: ArgumentParser) -> None:
         "--site",
         default="",
         metavar="NAME",
-        help="the site at which the node will run; the site's --alone time is added to the validity",
+        help="the site at which the node will run; the enrolment is then valid for longer, by the time that was set "
+        "with 'agentbus site add --alone'",
     )
     parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="enroll locally, using the realm in this folder")
     parser.add_argument(
         "--joiner", type=Path, metavar="FILE", help="enroll over the network, using the realm's joiner.id file"
     )
     parser.add_argument(
-        "--join-key", type=Path, metavar="FILE", help="with --joiner: the file that contains the join key"
+        "--join-key",
+        type=Path,
+        metavar="FILE",
+        help="with --joiner: the file that contains the join key, which is the realm's shared secret",
     )
     parser.add_argument(
         "--request",
         type=Path,
         metavar="FILE",
-        help="with --joiner: a request file, which replaces --node, --role, --agent and --job",
+        help="with --joiner: a file from 'agentbus identity request'; use it instead of --node, --role, --agent and "
+        "--job",
     )
     parser.add_argument(
         "--voucher",
@@ -265,13 +271,14 @@ def _enroll_words(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="with --joiner: a voucher file from a member; the first voucher names the sponsor; repeatable",
+        help="with --joiner: a file that a member wrote with 'agentbus identity vouch'; repeatable. The member that "
+        "signed the first voucher becomes the node's sponsor",
     )
     parser.add_argument(
         "--token",
         type=Path,
         metavar="FILE",
-        help="with --joiner: a token file, which replaces --node, --role, --agent and --job",
+        help="with --joiner: a file from 'agentbus realm token'; use it instead of --node, --role, --agent and --job",
     )
 
 
@@ -424,7 +431,7 @@ def _revoke_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--no-push",
         action="store_true",
-        help="change only the files; update the servers later with agentbus realm push",
+        help="change only the files in the realm's folder; update the servers later with 'agentbus realm push'",
     )
 
 

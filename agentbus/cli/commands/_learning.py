@@ -1,9 +1,13 @@
-"""List the saved runs of federated learning, or drop a run.
+"""List the saved runs of federated learning, or discard a run.
 
-ls lists the latest run of each federation, with its settings and the privacy budget (epsilon) that it has spent.
+A federation consists of a coordinator and the learners that train one model. The coordinator saves its run, so that
+training can resume after a restart.
 
-drop abandons a run, so that the next coordinator starts from its own weights. The learners need no change. You cannot
-drop a run while its coordinator is active.
+'ls' lists the latest run of each federation, with the run's settings and the privacy budget (epsilon) that the run has
+spent.
+
+'drop' discards a run. The next coordinator then starts from its own initial weights instead of resuming the run. You do
+not need to change the learners. You cannot drop a run while its coordinator is active.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ def _configure_ls(parser: ArgumentParser) -> None:
         type=_probability,
         default=1e-5,
         metavar="P",
-        help="the differential-privacy delta at which epsilon is reported (default: 1e-5)",
+        help="compute epsilon for this value of the differential-privacy parameter delta (default: 1e-5)",
     )
     add_link(parser)
 
@@ -116,6 +120,8 @@ def _shown(epsilon: float | None) -> str:
 ACTS = {
     "ls": Subcommand(summary="list the saved runs", configure=_configure_ls, execute=blocking(ls)),
     "drop": Subcommand(
-        summary="abandon a saved run, and report its epsilon", configure=_configure_drop, execute=blocking(drop)
+        summary="discard a saved run, and report the privacy budget (epsilon) that it has spent",
+        configure=_configure_drop,
+        execute=blocking(drop),
     ),
 }

@@ -1,7 +1,10 @@
-"""Serve agents as an MCP server on standard input and output, for desktop programs.
+"""Serve agents as an MCP server on standard input and output, for desktop programs that are MCP clients.
 
-Each of the agents' tools becomes an MCP tool, and each agent that answers Ask becomes the tool ask_AGENT. The agents
-run elsewhere, and may start later. Logs go to standard error. The command ends when its input ends.
+Each of the agents' tools becomes an MCP tool. Each agent that handles `Ask` requests also becomes a tool named
+ask_AGENT.
+
+The command does not run the agents. Start them separately, before or after this command. Logs go to standard error. The
+command exits when its standard input is closed.
 """
 
 from __future__ import annotations
@@ -18,7 +21,11 @@ from ._run import LEVELS
 
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument("agents", nargs="+", metavar="AGENT", help="the names of the agents to serve")
-    parser.add_argument("--name", default="mcp", help="the sender's name that the agents see (default: mcp)")
+    parser.add_argument(
+        "--name",
+        default="mcp",
+        help="the sender name on the requests that this command sends to the agents (default: mcp)",
+    )
     parser.add_argument("--log-level", choices=LEVELS, default="warning", help="minimum log level (default: warning)")
     add_link(parser)
 

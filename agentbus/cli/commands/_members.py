@@ -1,7 +1,7 @@
 """List the nodes of a realm with their agents and their state: alive, suspect, failed or left.
 
-The table shows the view of a single node, because nodes can briefly disagree. Any node that runs a `Membership` agent
-can answer. Use --seen-by to choose the node.
+Nodes can briefly disagree about these states, so the table shows the states as one node reports them. By default, the
+command asks any node that runs a `Membership` agent. Use --seen-by to choose the node.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""List the running agents, and the NATS micro services of other frameworks (ADR-32).
+"""List the running agents, and any other services that use the NATS service API (NATS micro, ADR-32).
 
 The counts are totals since each agent started. With --interval or --watch, the command takes repeated samples and also
-shows message rates. Rows below an agent show its tools, its models, and durable events that wait or are retried.
+shows message rates. The rows below an agent show its tools, its language models, and the durable events that are
+waiting or being retried.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for replies; if a node has agents that have not replied yet, the wait starts again "
-        f"after each reply (default: {TIMEOUT_S:g} s)",
+        help="how long to wait for replies. While some of a node's agents have not replied yet, each new reply "
+        f"restarts the timeout (default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--interval",
         type=seconds,
         metavar="TIME",
-        help="the time between the two samples from which rates are computed",
+        help="show message rates, computed from two samples that are this far apart",
     )
     parser.add_argument("--watch", action="store_true", help="refresh the table until Ctrl-C")
 

@@ -1,14 +1,14 @@
 """Run agents until SIGTERM or Ctrl-C, and then let their running handlers finish.
 
-Name each agent as MODULE:AGENT, where AGENT is a subclass or an instance of Agent in a Python module. Modules in the
-current folder are found, too.
+Specify each agent as MODULE:AGENT. MODULE is a Python module that is installed or is in the current folder. AGENT is a
+subclass or an instance of `Agent` in that module.
 
 Pass constructor arguments with --set. KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE applies
 only to the agent called NAME. VALUE is parsed as JSON if possible, and is otherwise used as a string.
 
-With --workers N, N processes host copies of the agents. Requests, durable events and the events of queue groups are
-divided among these workers. Each worker runs its own timers, receives its own copy of all other events, and has its own
-state in memory.
+With --workers N, the command starts N worker processes, each with its own copy of the agents. Requests, durable events
+and the events of queue groups are divided among these workers. Each worker runs its own timers, receives its own copy
+of all other events, and has its own state in memory.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def configure(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         help="the name of the agent. Repeat this option to name several agents in order. Agents written as "
-        "NAME=MODULE:AGENT are skipped",
+        "NAME=MODULE:AGENT keep that name, and do not use up a --name",
     )
     parser.add_argument(
         "--set", action="append", default=[], metavar="[NAME.]KEY=VALUE", help="a constructor argument; repeatable"
@@ -84,7 +84,7 @@ def configure(parser: ArgumentParser) -> None:
         "--log-format",
         choices=FORMATS,
         default="auto",
-        help="the log format; auto writes coloured text to a terminal, and JSON lines otherwise",
+        help="the log format; 'auto' writes coloured text to a terminal, and JSON lines otherwise",
     )
 
 

@@ -1,7 +1,10 @@
 """Run a nats-server with JetStream in the foreground, until SIGTERM or Ctrl-C.
 
-Your own programs find the server automatically through its data folder. Other clients need the user name and password,
-which are stored in credentials.json in that folder. The password is printed only with --show-credentials.
+Your agentbus programs on this machine find the server through its data folder. They use the default folder
+automatically. For another folder, connect to embedded://DIR, where DIR is the folder's absolute path.
+
+Other clients need the user name and password, which are stored in credentials.json in the data folder. The password is
+printed only with --show-credentials.
 """
 
 from __future__ import annotations
@@ -49,7 +52,8 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--secure",
         action="store_true",
-        help="require identities; creates a secure realm in the data folder, or uses the existing one",
+        help="require every node to have an identity. The command creates a secure realm in the data folder, unless "
+        "the folder already contains one",
     )
     parser.add_argument("--config-only", action="store_true", help="print the server's configuration and exit")
     parser.add_argument("--show-credentials", action="store_true", help="also print the password")

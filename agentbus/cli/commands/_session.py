@@ -1,12 +1,12 @@
 """List, show and delete sessions. A session is an agent's stored history of one conversation.
 
-ls lists the sessions of all agents or of one agent, most recently used first.
+'ls' lists the sessions of all agents or of one agent, most recently used first.
 
-show prints the messages of a session. For tool calls it prints only the tool's name, because arguments and results can
-contain secrets.
+'show' prints the messages of a session. For tool calls it prints only the tool's name, because arguments and results
+can contain secrets.
 
-rm deletes sessions of an agent. A running turn that uses a deleted session fails with an error. In a realm with
-identities, rm needs an identity that is enrolled for the agent's name.
+'rm' deletes sessions of an agent. If the agent is still answering a request in a deleted session, that request fails
+with an error. In a realm with identities, 'rm' needs an identity whose enrolment includes the agent's name.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 SUBJECT is a NATS subject or wildcard pattern. The default, REALM.ev.>, matches all events of the realm. Requests use
 REALM.to.>, and replies use REALM.in.>.
 
-The command asks the running agents to describe their message types. You can also supply types with --import,
---descriptors or --proto. For an unknown type, it prints the number and value of each field.
+To decode the messages, the command fetches the type definitions from the running agents. You can also supply types with
+--import, --descriptors or --proto. For an unknown type, the command prints each field's protobuf field number and
+value.
 
 If messages arrive faster than they can be printed, the command drops the oldest and reports how many it dropped.
 """

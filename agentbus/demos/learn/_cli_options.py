@@ -56,9 +56,14 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=100, metavar="N", help="number of training rounds (default 100)")
     parser.add_argument("--pace", type=float, default=5.0, metavar="R", help="maximum rounds per second (default 5)")
     parser.add_argument(
-        "--seed", type=int, default=1, help="random seed for the split of the images and for who is killed (default 1)"
+        "--seed",
+        type=int,
+        default=1,
+        help="random seed for dividing the images and for choosing the agents to kill (default 1)",
     )
-    parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
+    parser.add_argument(
+        "--secure", action="store_true", help="use identities, TLS and signed messages; needs the extra 'security'"
+    )
     parser.add_argument(
         "--report", type=Path, default=REPORT, metavar="FILE", help=f"where to write the HTML report (default {REPORT})"
     )

@@ -19,16 +19,34 @@ def add_options(parser: ArgumentParser) -> None:
         type=_faults,
         default=FAULTS,
         metavar="KIND,...",
-        help=f"faults to cause, in order: any of {', '.join(FAULTS)}, or none (default: all)",
+        help=f"the faults to cause, in order, or 'none'. The kinds are {', '.join(FAULTS)}. 'stop' pauses an agent, "
+        "'lie' makes agents report wrong results, 'broker' kills a broker, and 'partition' disconnects agents "
+        "(default: all)",
     )
-    parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
-    parser.add_argument("--dashboard", action="store_true", help="also show the run on a web page; needs the extra web")
+    parser.add_argument(
+        "--secure", action="store_true", help="use identities, TLS and signed messages; needs the extra 'security'"
+    )
+    parser.add_argument(
+        "--dashboard", action="store_true", help="also show the run on a web page; needs the extra 'web'"
+    )
     parser.add_argument("--agents", type=int, default=12, metavar="N", help="number of agents (default 12)")
-    parser.add_argument("--shards", type=int, default=16, metavar="N", help="number of parts of the work (default 16)")
-    parser.add_argument("--seed", type=int, default=1, help="random seed that chooses the faults' victims (default 1)")
+    parser.add_argument(
+        "--shards",
+        type=int,
+        default=16,
+        metavar="N",
+        help="number of shards into which the work is divided (default 16)",
+    )
+    parser.add_argument(
+        "--seed", type=int, default=1, help="random seed for choosing the agents that the faults affect (default 1)"
+    )
     parser.add_argument("--data", metavar="FILE", help="your own CSV file, with a header row and rows of numbers")
-    parser.add_argument("--label", metavar="COLUMN", help="the column of FILE that holds labels, and is left out")
-    parser.add_argument("--limit", type=int, metavar="N", help="use only the first N records, repeated as needed")
+    parser.add_argument(
+        "--label", metavar="COLUMN", help="with --data: the column that holds labels; this column is not scored"
+    )
+    parser.add_argument(
+        "--limit", type=int, metavar="N", help="use only the first N records, and repeat them until the demo ends"
+    )
     parser.add_argument("--pace", type=float, default=300.0, metavar="R", help="records per second (default 300)")
     parser.add_argument("--report", type=Path, metavar="FILE", help="write an HTML report with a plot of the run")
     parser.add_argument("--picture", type=Path, metavar="FILE", help="write only the plot, as SVG")

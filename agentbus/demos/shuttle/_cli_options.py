@@ -16,12 +16,21 @@ def add_options(parser: ArgumentParser) -> None:
     """Add all options except ``--json``, which every command has."""
     parser.add_argument("--detectors", type=int, default=4, metavar="N", help="number of detector agents (default 4)")
     parser.add_argument("--data", metavar="FILE", help="your own CSV file, with a header row and rows of numbers")
-    parser.add_argument("--label", metavar="COLUMN", help="the column of FILE that holds labels, 0 or 1")
     parser.add_argument(
-        "--threshold", type=float, default=THRESHOLD, help=f"lowest score that raises an alarm (default {THRESHOLD})"
+        "--label",
+        metavar="COLUMN",
+        help="with --data: the column that labels each row as normal (0) or as an anomaly (1)",
+    )
+    parser.add_argument(
+        "--threshold",
+        type=float,
+        default=THRESHOLD,
+        help=f"lowest anomaly score, from 0 to 1, that raises an alarm (default {THRESHOLD})",
     )
     parser.add_argument("--limit", type=int, metavar="N", help="replay the first N records only")
-    parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
+    parser.add_argument(
+        "--secure", action="store_true", help="use identities, TLS and signed messages; needs the extra 'security'"
+    )
     parser.add_argument("--kill", action="store_true", help="kill a detector with SIGKILL during the run")
     parser.add_argument(
         "--url", help="URL of a broker with JetStream; by default $AGENTBUS_URL, otherwise a temporary nats-server"

@@ -15,7 +15,10 @@ NEEDS = "the team needs models and keys: pip install 'agentbus-network[demo,secu
 def add_options(parser: ArgumentParser) -> None:
     """Add all options except ``--json``, which every command has."""
     parser.add_argument(
-        "--model", default=MODEL, metavar="NAME", help=f"the model to ask at OPENAI_BASE_URL (default {MODEL})"
+        "--model",
+        default=MODEL,
+        metavar="NAME",
+        help=f"the name of the model on the server at OPENAI_BASE_URL (default {MODEL})",
     )
     parser.add_argument(
         "--pace", type=float, default=10.0, metavar="W", help="words per second of the scripted model (default 10)"

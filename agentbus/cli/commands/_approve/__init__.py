@@ -1,13 +1,14 @@
 """List the calls that need human approval, and approve or reject them.
 
-ls lists the waiting calls of the whole realm, most urgent first. With an ID, it shows that call and its complete
+'ls' lists the waiting calls of the whole realm, most urgent first. With an ID, it shows that call and its complete
 request.
 
-yes approves a call, and no rejects it. Both show the call, sign a decision that is valid for exactly this request, and
-send the decision to the node where the call waits.
+'yes' approves a call, and 'no' rejects it. Both subcommands show the call, sign a decision that is valid for exactly
+this request, and send the decision to the node where the call waits.
 
 Give the signing key with --key FILE or in the environment variable AGENTBUS_SEED. In a realm with identities, also give
-the key's enrolment.
+the key's enrolment (its signed certificate) with --enrolment FILE. If you give no key, the command signs with the key
+of --identity.
 """
 
 from __future__ import annotations
@@ -32,7 +33,9 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--key", metavar="FILE", help="with yes or no: the file with the signing key; its mode must be 0600"
     )
-    parser.add_argument("--enrolment", metavar="FILE", help="with yes or no: the file with the key's signed enrolment")
+    parser.add_argument(
+        "--enrolment", metavar="FILE", help="with yes or no: the file with the enrolment of the signing key"
+    )
     parser.add_argument(
         "--timeout",
         type=seconds,

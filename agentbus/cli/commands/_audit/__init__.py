@@ -1,13 +1,17 @@
 """Verify and read an audit log in a folder. No broker is needed.
 
-verify checks the whole log against its signed checkpoint and the checkpoints of its witnesses. It reports the first
-altered record. With --rpc and --anchor, it also compares the log with the root in a smart contract.
+A checkpoint is a signed hash (Merkle root) of all records up to a certain point. A witness is an agent that adds its
+own signature to the log's checkpoints.
 
-prove prints a proof that a record is in the log. Anybody can check this proof.
+'verify' checks the whole log against the log's own checkpoint and the witnesses' checkpoints. It reports the first
+altered record. With --rpc and --anchor, it also compares the log with the Merkle root that is stored in a smart
+contract.
 
-show prints records, oldest first. With --about, it prints the causes and effects of one message.
+'prove' prints a proof that a record is in the log. Anybody can check this proof.
 
-tail prints the newest records. With --follow, it also prints new records as soon as a checkpoint covers them.
+'show' prints records, oldest first. With --about, it prints the causes and effects of one message.
+
+'tail' prints the newest records. With --follow, it also prints new records as soon as a checkpoint covers them.
 
 Altered records are reported, but their content is not shown. The exit status is 1 if a check fails.
 """
@@ -41,8 +45,8 @@ def configure(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="KEY",
-        help="the verifier key of the log or of a witness, written as name+id+base64, or a file with one key per "
-        "line; repeatable. Signatures are verified only if you give the log's key",
+        help="the public key of the log or of a witness, in the verifier key format name+id+base64; repeatable. KEY "
+        "can also be a file with one key per line. Signatures are verified only if you give the log's key",
     )
     parser.add_argument(
         "--checkpoint",
@@ -59,9 +63,19 @@ def configure(parser: ArgumentParser) -> None:
         help="with verify: how many witnesses must have cosigned the log's checkpoint (default: every witness "
         "whose key is given)",
     )
-    parser.add_argument("--rpc", metavar="URL", help="with verify: the JSON-RPC endpoint of the chain of --anchor")
-    parser.add_argument("--anchor", metavar="ADDRESS", help="with verify: the address of the log's contract anchor")
-    parser.add_argument("--chain-id", type=count, metavar="N", help="with --rpc: refuse a chain that has another id")
+    parser.add_argument(
+        "--rpc",
+        metavar="URL",
+        help="with verify: the JSON-RPC endpoint of the blockchain that hosts the --anchor contract",
+    )
+    parser.add_argument(
+        "--anchor",
+        metavar="ADDRESS",
+        help="with verify: the address of the smart contract that stores the log's Merkle root",
+    )
+    parser.add_argument(
+        "--chain-id", type=count, metavar="N", help="with --rpc: fail unless the blockchain has this chain ID"
+    )
     parser.add_argument(
         "-n",
         dest="count",

@@ -1,9 +1,9 @@
 """Keep files and folders of any size in your local content store, and download them from other nodes.
 
-Content is identified by an address that is computed from its bytes (an IPFS CID). ADDRESS can be a CID, ipfs://CID or a
-gateway URL. It can end with a path inside a folder, as in CID/photos/cat.jpg.
+Content is identified by an address that is computed from its bytes (an IPFS CID). ADDRESS can be a CID, ipfs://CID or
+the URL of the content on an IPFS gateway. It can end with a path inside a folder, as in CID/photos/cat.jpg.
 
-The store is located in AGENTBUS_HOME. Set AGENTBUS_CONTENT to use another folder.
+The store is located in the folder $AGENTBUS_HOME. Set AGENTBUS_CONTENT to use another folder.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _terms(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--public",
         action="store_true",
-        help="make the content public, so that agentbus content serve offers it to any IPFS client",
+        help="make the content public, so that 'agentbus content serve' offers it to any IPFS client",
     )
     parser.add_argument(
         "--readers",
@@ -58,7 +58,7 @@ def _terms(parser: ArgumentParser) -> None:
         type=count,
         default=1,
         metavar="N",
-        help="the number of stores that should hold a copy, including this one (default: 1)",
+        help="the number of content stores that should hold a copy, including your local store (default: 1)",
     )
     parser.add_argument(
         "--wait",
@@ -76,23 +76,24 @@ def _add_words(parser: ArgumentParser) -> None:
         "--links",
         choices=("auto", "follow", "keep"),
         default="auto",
-        help="how to treat symbolic links that point outside the folder: auto follows the links of the Hugging "
-        "Face cache and skips the others, follow follows all links, and keep stores them as links (default: "
-        "auto)",
+        help="what to do with symbolic links that point outside the folder. 'auto': skip the links, but follow those "
+        "of the Hugging Face cache. 'follow': add their targets. 'keep': store the links themselves (default: auto)",
     )
     parser.add_argument("--only-hash", action="store_true", help="print the addresses without adding anything")
     parser.add_argument("--group", metavar="NAME", help="encrypt the content for the current members of this group")
     parser.add_argument(
         "--keeper",
         metavar="KEY",
-        help="with --group: the public key (U...) of the keeper, which manages the group's key",
+        help="with --group: the public key (U...) of the group's GroupKeeper, the agent that manages the group's "
+        "encryption key",
     )
     parser.add_argument(
         "--made-from",
         action="append",
         default=[],
         metavar="ADDRESS",
-        help="record that the content was made from this address, for agentbus content why; repeatable",
+        help="record the content at this address as a source of the new content; repeatable. 'agentbus content why' "
+        "shows the sources",
     )
     _terms(parser)
 
@@ -103,13 +104,13 @@ def _get_words(parser: ArgumentParser) -> None:
         "-o",
         "--output",
         metavar="PATH",
-        help="the file or folder to write; end PATH with / to write into a folder, or give - for standard output "
+        help="the file or folder to write; end PATH with / to write into a folder, or give '-' for standard output "
         "(default: write into the current folder)",
     )
     parser.add_argument(
         "--replace",
         action="store_true",
-        help="make the -o target an exact copy of the content, and delete everything else in it",
+        help="make the --output path an exact copy of the content, and delete all other files under that path",
     )
     add_link(parser)
 
@@ -121,7 +122,8 @@ def _ls_words(parser: ArgumentParser) -> None:
     add_link(
         parser,
         realm=None,
-        realm_help="list only the content of this realm; a missing folder is fetched from this realm",
+        realm_help="list only the content of this realm; if the folder at ADDRESS is not in the local store, "
+        "download it from this realm",
     )
 
 
@@ -139,7 +141,8 @@ def _verify_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--repair",
         action="store_true",
-        help="fetch damaged blocks from other stores, and recover data that is missing from the index",
+        help="replace damaged blocks with copies from other stores, and re-index stored data that the store's index "
+        "does not list",
     )
     add_link(parser, realm_help="the realm from which --repair fetches blocks")
 
@@ -154,10 +157,14 @@ def _why_words(parser: ArgumentParser) -> None:
         "--made-from", action="store_true", help="show what was made from this content, instead of its sources"
     )
     parser.add_argument(
-        "--envelope", action="store_true", help="print the provenance statements as DSSE envelopes, one per line"
+        "--envelope",
+        action="store_true",
+        help="print the provenance statements in the DSSE format (Dead Simple Signing Envelope), one per line",
     )
     parser.add_argument(
-        "--public-key", action="store_true", help="print the public keys that signed the statements, in PEM format"
+        "--public-key",
+        action="store_true",
+        help="print the public keys that signed the provenance statements, in PEM format",
     )
     parser.add_argument(
         "--limit",
@@ -194,7 +201,8 @@ def _serve_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--members",
         action="store_true",
-        help="also serve the realm's members through the broker, according to their read permissions",
+        help="also serve content through the broker to the realm's members; each member gets only the content that "
+        "it may read",
     )
     add_link(parser)
 

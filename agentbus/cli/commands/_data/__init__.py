@@ -1,11 +1,12 @@
 """Analyze private data that stays with its owners.
 
-If you own data, use 'serve' to answer questions about it. 'log' lists the answers that you have given. 'show' prints
-the result of an asker's program, so that you can check the result before you approve it.
+If you own data, use 'serve' to answer questions about it. 'log' lists the answers that you have given. If someone has
+run a program on your data, 'show' prints the program's result, so that you can check the result before you approve its
+release.
 
 To query other people's data, find the owners with 'ls'. 'ask' returns a statistic with differential privacy, 'overlap'
-finds the entries that two lists have in common, and 'run' runs a WebAssembly program on an owner's table. 'beacon'
-answers questions about genomes over HTTP, using the GA4GH Beacon v2 protocol.
+finds the entries that your list shares with an owner's list, and 'run' runs a WebAssembly program on an owner's table.
+'beacon' answers questions about genomes over HTTP, using the GA4GH Beacon v2 protocol.
 """
 
 from __future__ import annotations

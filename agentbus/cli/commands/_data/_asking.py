@@ -30,7 +30,7 @@ def _add_asker(parser: ArgumentParser, timeout_s: float | None) -> None:
     if timeout_s is not None:
         text = f"how long to wait for the owners (default: {timeout_s:g} s)"
         parser.add_argument("--timeout", type=seconds, default=timeout_s, metavar="TIME", help=text)
-    parser.add_argument("--name", help="the name of the asker in a realm without identities (default: a random name)")
+    parser.add_argument("--name", help="your name as the asker, in a realm without identities (default: a random name)")
     add_link(parser)
 
 
@@ -93,9 +93,14 @@ def _configure_ask(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="COMPARISON",
-        help="a comparison that must hold, such as 'stage >= 2'; repeatable",
+        help="use only the rows that meet this condition, such as 'stage >= 2'; repeatable",
     )
-    parser.add_argument("--epsilon", type=float, required=True, help="the privacy budget to spend at each owner")
+    parser.add_argument(
+        "--epsilon",
+        type=float,
+        required=True,
+        help="how much of each owner's privacy budget to spend; a larger value gives a more accurate answer",
+    )
     parser.add_argument("--to", action="append", required=True, metavar="OWNER,...", help="the owners to ask")
     _add_asker(parser, 60.0)
 

@@ -22,8 +22,8 @@ def _configure(parser: ArgumentParser) -> None:
         metavar="URL",
         help="the URL that clients use, if they connect through a proxy or a different host name",
     )
-    add("--id", default=BEACON_ID, help=f"the id of the service in its responses (default: {BEACON_ID})")
-    add("--organization", metavar="NAME", help="the organization that /info reports (default: the id)")
+    add("--id", default=BEACON_ID, help=f"the ID that the beacon reports in its responses (default: {BEACON_ID})")
+    add("--organization", metavar="NAME", help="the organization that /info reports (default: the value of --id)")
     add("--timeout", type=seconds, default=5.0, metavar="TIME", help="how long to wait for an owner (default: 5 s)")
     add(
         "--name",
@@ -55,4 +55,6 @@ async def _serve(arguments: Namespace) -> None:
     await host(node, lambda: tell(arguments, {"url": beacon.url, "owners": owners}))
 
 
-BEACON = Subcommand("serve GA4GH Beacon v2 for the owners of genomes until SIGTERM or Ctrl-C", _configure, _execute)
+BEACON = Subcommand(
+    "answer GA4GH Beacon v2 queries about the owners' genomes until SIGTERM or Ctrl-C", _configure, _execute
+)

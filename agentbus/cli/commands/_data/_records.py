@@ -13,7 +13,7 @@ from ._asking import output_as_json
 
 
 def _configure_log(parser: ArgumentParser) -> None:
-    parser.add_argument("folder", metavar="FOLDER", help="the owner's folder")
+    parser.add_argument("folder", metavar="FOLDER", help="the folder that was given to 'agentbus data serve --folder'")
 
 
 def _log(arguments: Namespace) -> int:
@@ -65,4 +65,6 @@ def visible(result: bytes) -> str:
 
 
 LOG = Subcommand("show the questions, answers and approvals in an owner's folder", _configure_log, _log)
-SHOW = Subcommand("show the complete result of a program, to decide on its approval", _configure_show, _show)
+SHOW = Subcommand(
+    "show a program's complete result, so that you can decide whether to approve it", _configure_show, _show
+)

@@ -21,29 +21,53 @@ _OPTIONS = ("terms", "column", "asker", "most", "folder", "new", "assembly", "le
 
 
 def _configure(parser: ArgumentParser) -> None:
-    parser.add_argument("file", metavar="FILE", help="the file with the private data")
-    parser.add_argument("--terms", metavar="FILE", help="for a table: the TOML file with the terms")
+    parser.add_argument(
+        "file",
+        metavar="FILE",
+        help="the file with the private data: a table to query, a list to compare with other lists, or a VCF file "
+        "with genomes",
+    )
+    parser.add_argument(
+        "--terms",
+        metavar="FILE",
+        help="for a table: the TOML file with the terms, which set who may ask, which columns may be queried, and "
+        "the privacy budget",
+    )
     parser.add_argument("--column", metavar="NAME", help="for a list: the column with the entries")
     parser.add_argument(
-        "--most", type=count, metavar="N", help="for a list: how many entries each asker may test in total"
+        "--most",
+        type=count,
+        metavar="N",
+        help="for a list: how many entries each asker may check against your list in total",
     )
     parser.add_argument("--assembly", metavar="NAME", help="for a VCF file: its reference genome, such as GRCh37")
     parser.add_argument(
         "--least",
         type=count,
         metavar="N",
-        help=f"for a VCF file: how many samples must carry an allele for a yes (default: {LEAST})",
+        help=f"for a VCF file: report that an allele is present only if at least N samples carry it (default: {LEAST})",
     )
     parser.add_argument(
-        "--asker", action="append", metavar="NAME", help="for a list or a VCF file: a name that may ask; repeatable"
+        "--asker",
+        action="append",
+        metavar="NAME",
+        help="for a list or a VCF file: the name of an asker that may send queries; repeatable",
     )
-    parser.add_argument("--folder", metavar="FOLDER", help="the folder that records the spent budget")
+    parser.add_argument(
+        "--folder",
+        metavar="FOLDER",
+        help="for a table or a list: the folder that records how much of the budget the askers have spent",
+    )
     parser.add_argument(
         "--new",
         action="store_true",
-        help="allow a missing or empty folder on the first start; existing records are never reset",
+        help="allow --folder to be missing or empty; use this option for the first start only. Existing records are "
+        "never reset",
     )
-    parser.add_argument("--name", help="the name of the owner and its node (default: the identity's name)")
+    parser.add_argument(
+        "--name",
+        help="the owner's name, which askers give with --to; it is also the node's name (default: the identity's name)",
+    )
     add_link(parser)
 
 

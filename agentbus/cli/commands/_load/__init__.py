@@ -1,10 +1,10 @@
 """Run a load test: send messages to agents at a set rate, and measure latency and errors.
 
-AGENT, TYPE and JSON have the same meaning as in `agentbus call`. In the JSON, {{number}} is replaced by the number of
-the message, and {{number%100}} by that number modulo 100.
+AGENT, TYPE and JSON have the same meaning as in `agentbus call`. In the JSON, {{number}} is replaced by the message's
+sequence number, and {{number%100}} by that number modulo 100.
 
-If the agent subscribes to the type instead of replying to it, the test sends events. When the test sends requests, it
-starts with one trial request, which is not counted.
+If the agent replies to TYPE, the test sends requests, and starts with one trial request that is not counted. If the
+agent only subscribes to TYPE, the test sends events.
 
 Test only your own systems, because the command sends as much load as you ask for. It needs an extra: pip install
 'agentbus-network[load]'.
@@ -37,35 +37,35 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--data",
         metavar="FILE",
-        help="send the messages in this file in rotation; it holds one JSON object per line or one JSON array, "
-        "up to 256 MiB; - reads standard input",
+        help="send the messages from this file in order, and start again after the last one. The file holds one JSON "
+        "object per line or one JSON array, up to 256 MiB. '-' reads standard input",
     )
     parser.add_argument(
         "--rate",
         metavar="R",
-        help="messages per second: a number such as 500, a ramp such as 100..5000, or max to send as fast as "
+        help="messages per second: a number such as 500, a ramp such as 100..5000, or 'max' to send as fast as "
         f"possible (default: {RATE}, or max with --in-flight)",
     )
     parser.add_argument(
         "--duration",
         type=seconds,
         metavar="TIME",
-        help=f"how long to send; with --find, the minimum length of each test (default: {DURATION_S:g} s, or "
-        f"{STEP_S:g} s with --find)",
+        help="how long to send; with --find, the minimum time for which each rate is tested "
+        f"(default: {DURATION_S:g} s, or {STEP_S:g} s with --find)",
     )
     parser.add_argument(
         "--in-flight",
         type=count,
         metavar="N",
-        help=f"the maximum number of messages that wait for a reply (default: {MOST}, or {WIDTH} with --rate max)",
+        help=f"the maximum number of unanswered messages at any time (default: {MOST}, or {WIDTH} with --rate max)",
     )
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for a reply, for each chunk of a streaming reply, for an event to be stored, or "
-        f"for the agents to handle the next event (default: {TIMEOUT_S:g} s)",
+        help="how long to wait for each reply or chunk. With events: how long to wait until an event is stored, and "
+        f"how long the agents may go without handling one (default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--find",
@@ -84,8 +84,9 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--pattern",
         choices=PATTERNS,
-        help="how to send the messages; parts means requests with streaming replies (default: the pattern that "
-        "the agent handles, preferring request)",
+        help="how to send the messages. 'request': as requests. 'parts': as requests with streaming replies. "
+        "'event': as live events. 'durable': as durable events (default: the pattern that the agent handles; "
+        "requests are preferred to events)",
     )
     parser.add_argument(
         "--topic",

@@ -27,7 +27,11 @@ def configure(parser: ArgumentParser) -> None:
         parser,
         {
             "init": Subcommand(summary="create a realm in a folder", configure=_init_words, execute=_init),
-            "show": Subcommand(summary="show a realm's members, votes and settings", configure=_folder, execute=_show),
+            "show": Subcommand(
+                summary="show a realm's settings, its members, and which members may vote",
+                configure=_folder,
+                execute=_show,
+            ),
             "change": Subcommand(
                 summary="add or remove buckets, jobs and escrow ledgers, or add servers",
                 configure=_change.configure,
@@ -70,7 +74,7 @@ def _init_words(parser: ArgumentParser) -> None:
         type=count,
         default=1,
         metavar="N",
-        help="the number of servers; more than 1 form a cluster (default: 1)",
+        help="the number of servers; two or more servers form a cluster (default: 1)",
     )
     parser.add_argument(
         "--host",
@@ -155,7 +159,9 @@ def _push(arguments: Namespace) -> int:
 def _renew_words(parser: ArgumentParser) -> None:
     _folder(parser)
     parser.add_argument(
-        "--no-push", action="store_true", help="change only the files; the servers read them at their next start"
+        "--no-push",
+        action="store_true",
+        help="change only the files in the realm's folder; the servers read the files when they next start",
     )
     parser.add_argument(
         "--host",
@@ -188,11 +194,16 @@ def _renew(arguments: Namespace) -> int:
 def _rotate_words(parser: ArgumentParser) -> None:
     _folder(parser)
     parser.add_argument("role", help="the role: agent, observer, operator, enroller, joiner or approver")
-    parser.add_argument("--cut", action="store_true", help="invalidate everything that the previous key has signed")
+    parser.add_argument(
+        "--cut",
+        action="store_true",
+        help="immediately invalidate everything that the previous key has signed, including identities; use this "
+        "option after the key has leaked",
+    )
     parser.add_argument(
         "--no-push",
         action="store_true",
-        help="change only the files; update the servers later with agentbus realm push",
+        help="change only the files in the realm's folder; update the servers later with 'agentbus realm push'",
     )
 
 
@@ -213,7 +224,12 @@ def _rotate(arguments: Namespace) -> int:
 
 def _token_words(parser: ArgumentParser) -> None:
     _folder(parser)
-    parser.add_argument("file", type=Path, metavar="FILE", help="the file to write the token to; it gets mode 0600")
+    parser.add_argument(
+        "file",
+        type=Path,
+        metavar="FILE",
+        help="the file to write the token to; only its owner can read the file (mode 0600)",
+    )
     parser.add_argument("--node", required=True, metavar="NAME", help="the name of the node to admit")
     parser.add_argument("--role", default="agent", help="the node's role (default: agent)")
     parser.add_argument(
@@ -228,7 +244,7 @@ def _token_words(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME",
-        help="a sharding job that the node may work on; repeatable",
+        help="a sharded job that the node may work on; repeatable",
     )
     parser.add_argument(
         "--valid",

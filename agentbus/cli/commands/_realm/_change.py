@@ -27,7 +27,7 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     add_contents(parser.add_argument)
-    for word, what in (("bucket", "a bucket"), ("job", "a sharding job"), ("escrow", "an escrow ledger")):
+    for word, what in (("bucket", "a bucket"), ("job", "a sharded job"), ("escrow", "an escrow ledger")):
         parser.add_argument(
             f"--remove-{word}",
             action="append",
@@ -48,8 +48,8 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--batch-signatures",
         action=BooleanOptionalAction,
-        help="let durable events that are published together share a signature, which is faster; nodes before version "
-        "0.2.0 cannot read such events",
+        help="use one signature for all durable events that are published together, which is faster. Nodes with an "
+        "agentbus version older than 0.2.0 cannot read such events",
     )
     parser.add_argument(
         "--cluster",
@@ -70,7 +70,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--no-push",
         action="store_true",
-        help="change only the files; update the servers later with agentbus realm push",
+        help="change only the files in the realm's folder; update the servers later with 'agentbus realm push'",
     )
 
 

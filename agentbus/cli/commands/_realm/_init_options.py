@@ -29,24 +29,24 @@ def add_founding(add: Callable[..., Any], *, name: str = "--name") -> None:
         action="append",
         default=[],
         metavar="FORM",
-        help="a condition that new nodes must meet: join-key (know the shared secret), quorum:K (be vouched for "
-        "by K members) or puzzle:BITS (do a proof of work); repeatable, and all conditions must be met "
-        "(default: join-key)",
+        help="a condition that a new node must meet to join the realm. 'join-key': the node knows the realm's shared "
+        "secret. 'quorum:K': K members vouch for the node. 'puzzle:BITS': the node computes a proof of work. Repeat "
+        "the option to require several conditions (default: join-key)",
     )
     add(
         "--quota",
         type=_quota,
         default="",
         metavar="N/TIME[:no-vote]",
-        help="how many new nodes one member may sponsor within TIME; further nodes are declined, or with "
-        ":no-vote are admitted without a vote",
+        help="let each member sponsor at most N new nodes within TIME. A node's sponsor is the first member that "
+        "vouches for it. Further nodes are declined. With ':no-vote', they are admitted but have no right to vote",
     )
     add(
         "--probation",
         type=whole_seconds,
         default=0,
         metavar="TIME",
-        help="how long a new node must wait before it may vote",
+        help="how long a new node must wait before it may vote, for example on whether an agent is faulty",
     )
 
 
@@ -64,11 +64,23 @@ def add_contents(add: Callable[..., Any]) -> None:
         action="append",
         default=[],
         metavar="NAME[=KEYS]",
-        help="add a key-value bucket; KEYS is the pattern of keys that agents may write, in which {agent} stands "
-        "for the agent's name (default: {agent}.>); repeatable",
+        help="add a key-value bucket; repeatable. KEYS is a pattern for the keys that an agent may write. In the "
+        "pattern, {agent} stands for the agent's name, and > matches the rest of a key (default: {agent}.>)",
     )
-    add("--job", action="append", default=[], metavar="NAME", help="add a sharding job; repeatable")
-    add("--escrow", action="append", default=[], metavar="NAME", help="add an escrow ledger; repeatable")
+    add(
+        "--job",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="add a sharded job, whose inputs are divided among workers; repeatable",
+    )
+    add(
+        "--escrow",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="add an escrow ledger, which holds the accounts for payments between agents; repeatable",
+    )
 
 
 def buckets_of(words: Iterable[str]) -> dict[str, list[str]]:

@@ -1,8 +1,11 @@
-"""Set up a hub and its sites. A site has its own nats-server, keeps working offline, and catches up afterwards.
+"""Set up a hub and its sites.
 
-`agentbus site init DIR --hub HOST:7422` writes the hub's configuration, and `agentbus site add DIR NAME` writes the
-folder of a site. Start each server in its folder with `nats-server -c server.conf`. For a realm with identities, DIR is
-the folder of `agentbus realm init`.
+The hub is the central nats-server. A site, such as a shop or an edge device, has its own nats-server that connects to
+the hub. A site keeps working while this connection is down, and catches up when the connection is back.
+
+`agentbus site init DIR --hub HOST:7422` writes the hub's configuration, and `agentbus site add DIR NAME` creates a
+folder with a site's configuration. Start each server in its folder with `nats-server -c server.conf`. For a realm with
+identities, DIR is the folder that `agentbus realm init` created.
 """
 
 from __future__ import annotations
@@ -57,7 +60,9 @@ def _add_options(parser: ArgumentParser) -> None:
         "the same machine)",
     )
     parser.add_argument(
-        "--hub", metavar="HOST:PORT", help="the hub's address, as seen from this site (default: as in init)"
+        "--hub",
+        metavar="HOST:PORT",
+        help="the hub's address, as seen from this site (default: the address given to 'agentbus site init')",
     )
     parser.add_argument(
         "--update", action="store_true", help="write an existing site's files again; omitted options keep their values"
@@ -70,25 +75,32 @@ def _add_options(parser: ArgumentParser) -> None:
         "repeatable (default: localhost and the --listen address)",
     )
     secure.add_argument(
-        "--bucket", action="append", metavar="NAME", help="give the site its own instance of this bucket; repeatable"
+        "--bucket",
+        action="append",
+        metavar="NAME",
+        help="give the site a local bucket with this name, separate from the hub's bucket; repeatable",
     )
 
 
 def _rm_options(parser: ArgumentParser) -> None:
     _site(parser)
-    parser.add_argument("--force", action="store_true", help="remove the site even if its events may still be waiting")
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="remove the site even if it is unreachable, or has events that are still waiting to be copied",
+    )
 
 
 _SUBCOMMANDS = {
     "init": Subcommand(summary="write the hub's configuration", configure=_init_options, execute=_changes.init),
     "add": Subcommand(
-        summary="write a site's folder, and let the hub copy its events",
+        summary="write a site's configuration, and make the hub copy the site's events",
         configure=_add_options,
         execute=blocking(_changes.add),
     ),
     "rm": Subcommand(summary="remove a site from the hub", configure=_rm_options, execute=blocking(_changes.remove)),
     "ls": Subcommand(
-        summary="list the sites with their link state and waiting events",
+        summary="show which sites are connected, and how many events are waiting to be copied",
         configure=add_link,
         execute=blocking(_status.show),
     ),

@@ -1,11 +1,15 @@
-"""List the open proposals under a charter, vote on them, and verify decisions.
+"""List the open proposals, vote on them, and verify decisions.
+
+A charter lists the members that may vote, and sets how many votes a proposal needs. The clerk is the agent that
+collects the votes.
 
 'ls' lists the open proposals, earliest deadline first. 'yes' and 'no' show a proposal, sign a vote that is valid only
 for this proposal, and send the vote to the clerk. Only a member's first vote counts. If the members have replaced the
-given charter, these subcommands find and use the current charter.
+charter that you give with --charter, these subcommands find and use the current charter.
 
-'verify' checks a decision offline. It reads a file that contains bytes(decision), and exits with status 1 if the
-decision is not valid. Without --log, it cannot check whether the charter had been replaced before the decision.
+'verify' checks a decision offline. It reads a file that contains the decision, serialized with `bytes(decision)`, and
+exits with status 1 if the decision is not valid. Without --log, it cannot check whether the charter had been replaced
+before the decision.
 """
 
 from __future__ import annotations
@@ -29,7 +33,9 @@ def execute(arguments: Namespace) -> int:
 
 
 def _add_charter(parser: ArgumentParser) -> None:
-    parser.add_argument("--charter", required=True, metavar="FILE", help="the TOML file that Charter.save has written")
+    parser.add_argument(
+        "--charter", required=True, metavar="FILE", help="the charter, as a TOML file written by Charter.save()"
+    )
     add_types(parser)
 
 
@@ -57,12 +63,15 @@ def _configure_vote(parser: ArgumentParser) -> None:
 
 
 def _configure_verify(parser: ArgumentParser) -> None:
-    parser.add_argument("file", metavar="FILE", help="the file that contains bytes(decision)")
+    parser.add_argument(
+        "file", metavar="FILE", help="the file that contains the decision, serialized with bytes(decision)"
+    )
     _add_charter(parser)
     parser.add_argument(
         "--log",
         metavar="DIR",
-        help="the clerk's folder. Its earlier records show which charter was in force, starting from --charter",
+        help="the folder with the clerk's audit log. The command starts from --charter, and follows the charter "
+        "changes in the log to find the charter that applied to the decision",
     )
 
 

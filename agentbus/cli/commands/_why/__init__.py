@@ -1,13 +1,15 @@
 """Trace the causes of a message, or show how a job was awarded.
 
-ID is the ID of a message or a job. You can find it in the log fields message_id and job, in `ctx.message_id`, in a
-deal's `job`, and in the note of an error. Without ID, the command lists the newest jobs and their outcomes.
+ID is the ID of a message or a job. You can find it in the log fields message_id and job, in `ctx.message_id`, in the
+attribute `job` of a `Deal`, and in the line 'to see why' of a traceback. Without ID, the command lists the newest jobs
+and their outcomes.
 
 For a message, the command prints a tree that starts with the first message of the chain. Below each message are the
 messages that its handler sent. For a job, it shows which agents bid or refused, which agent won, and why.
 
-Each node remembers its last 16,384 requests, replies and durable events, and the same number of bidding decisions,
-until it stops. If no node remembers a message, the tree shows only its ID, its replies and the messages that it caused.
+Each node keeps a record of its last 16,384 messages (requests, replies and durable events) and its last 16,384 bidding
+decisions. These records are lost when the node stops. If no node has a record of a message, the tree shows only the
+message's ID, its replies and the messages that it caused.
 """
 
 from __future__ import annotations
