@@ -3,7 +3,7 @@
 The command checks the settings of the broker's streams, and the agentbus version of each node.
 
 If you give the folder of a realm with identities, the command also checks the servers' permissions, NATS account
-exports and configuration. If no node with an older version replies, the command suggests that you enable batch
+exports and configuration. If all nodes that reply are up to date, the command suggests that you enable batch
 signatures, which let several durable events share one signature.
 
 The exit status is 1 if a problem is found. The suggestion does not count as a problem.

@@ -34,8 +34,8 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for replies. While some of a node's agents have not replied yet, each new reply "
-        f"restarts the timeout (default: {TIMEOUT_S:g} s)",
+        help="how long to wait for the agents to reply. If only some of a node's agents have replied, the wait "
+        f"starts again with each new reply (default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--interval",
