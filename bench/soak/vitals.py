@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import suppress
 from typing import Any, NamedTuple
 from weakref import WeakSet
 
@@ -15,7 +16,8 @@ class Vitals(NamedTuple):
 
     Attributes:
         memory: the resident set size in bytes.
-        descriptors: the number of open file descriptors.
+        descriptors: the number of file descriptors that were already open at the previous sample. Newer descriptors
+            are excluded, because each HTTP request in flight has a connection.
         tasks: the number of tasks that already existed at the previous sample. Newer tasks are excluded, because
             messages in flight also have tasks, and a busy machine has many messages in flight.
         threads: the number of threads, including those started by libraries.
@@ -32,11 +34,22 @@ class Watch:
 
     def __init__(self) -> None:
         self._before = WeakSet[asyncio.Task[Any]]()
+        self._descriptors_before: set[tuple[str, str]] = set()
 
     def look(self) -> Vitals:
         """Return the current resource usage, after a full garbage collection."""
         tasks = asyncio.all_tasks()
         lasting = sum(task in self._before for task in tasks)
         self._before = WeakSet(tasks)
-        descriptors = len(os.listdir("/proc/self/fd")) - 1  # The listing itself opens one descriptor.
+        before, self._descriptors_before = self._descriptors_before, _descriptors()
+        descriptors = len(before & self._descriptors_before)
         return Vitals(resident_bytes(), descriptors, lasting, len(os.listdir("/proc/self/task")))
+
+
+def _descriptors() -> set[tuple[str, str]]:
+    """Return the number and the target of each open file descriptor."""
+    found: set[tuple[str, str]] = set()
+    for number in os.listdir("/proc/self/fd"):
+        with suppress(FileNotFoundError):  # The listing's own descriptor is closed by now.
+            found.add((number, os.readlink(f"/proc/self/fd/{number}")))
+    return found

@@ -256,6 +256,19 @@ async def test_what_came_before_a_loss_is_heard_before_it_is_told(
     assert heard_at_loss[0] == 4, "what is told later is the loss of the links after that"
 
 
+async def test_a_lost_connection_frees_the_caches_of_its_parser(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The garbage collector may not free a frozen connection, so each reconnect would cost up to 1 MiB."""
+    paced = Paced(monkeypatch)
+    async with FakeBroker() as broker:
+        link = await paced.hear(await connect(f"nats://{broker.where}"), 4)
+        assert link.reader._lines
+        assert link.reader._subjects
+        link.lose("a test")
+        assert (link.reader._lines, link.reader._subjects) == ({}, {})
+
+
 async def test_statistics(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
     transport.subscribe("a", Heard())

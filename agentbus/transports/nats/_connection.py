@@ -398,6 +398,7 @@ class NatsConnection(asyncio.Protocol):
             self._next_slice = None
         self._turn.clear()
         self._turn_size = 0
+        self.reader.clear_caches()  # The parser and this object form a cycle, which `short_pauses` may have frozen.
         self.congested = False
         self._room.set()
         while self._pings:

@@ -134,6 +134,11 @@ class ProtocolParser:
         """Use these subscriptions for all further input."""
         self._interests = interests
 
+    def clear_caches(self) -> None:
+        """Free the parsed lines and subjects, which take up to 1 MiB."""
+        self._lines.clear()
+        self._subjects.clear()
+
     def feed(self, data: bytes, until_s: float = inf) -> bool:
         """Add input, and parse messages until the clock reaches `until_s`. A complete first message is always parsed.
 
