@@ -354,8 +354,16 @@ async def test_at_rate_each_job_comes_once(nats_server: NatsServer, connect: Con
     await transport.flush()
     assert sorted(map(int, jobs.bodies)) == list(range(3000))
     assert {job.attempt for job in jobs.jobs} == {1}
-    info = await api(transport, "CONSUMER.INFO.log.billing")
-    assert (info["num_ack_pending"], info["num_pending"], info["num_redelivered"]) == (0, 0, 0)
+    info = await all_acknowledged(transport)
+    assert (info["num_pending"], info["num_redelivered"]) == (0, 0)
+
+
+async def all_acknowledged(transport):
+    """Wait for the server, which applies acknowledgements in the background, and return the consumer's state."""
+    async with asyncio.timeout(60):
+        while (info := await api(transport, "CONSUMER.INFO.log.billing"))["num_ack_pending"]:
+            pass
+    return info
 
 
 async def test_acknowledgements_of_one_turn_are_there_after_a_flush(nats_server: NatsServer, connect: Connect) -> None:
@@ -367,7 +375,11 @@ async def test_acknowledgements_of_one_turn_are_there_after_a_flush(nats_server:
     for job in jobs.jobs:
         job.ack()
     await transport.flush()
-    assert (await api(transport, "CONSUMER.INFO.log.billing"))["num_ack_pending"] == 0
+    link = transport._links.link
+    assert link is not None
+    link.hold_back()  # An acknowledgement that `flush` has not written can no longer arrive.
+    await all_acknowledged(await connect(nats_server.url))
+    link.let_go()
 
 
 async def test_acknowledgements_without_a_link_come_with_the_next(nats_server: NatsServer, connect: Connect) -> None:
@@ -385,7 +397,7 @@ async def test_acknowledgements_without_a_link_come_with_the_next(nats_server: N
         proxy.mend()
         await until(lambda: transport.connected, "a new link")
         await transport.flush()
-        assert (await api(storing, "CONSUMER.INFO.log.billing"))["num_ack_pending"] == 0
+        await all_acknowledged(storing)
         assert transport.statistics().dropped_settlements == len(jobs.jobs) == 20
         await transport.close()
 

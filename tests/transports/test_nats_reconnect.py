@@ -26,7 +26,7 @@ async def break_reader(transport: NatsTransport) -> None:
 
     link = transport._links.link
     assert link is not None
-    link.reader = type("Broken", (), {"feed": staticmethod(fails), "messages": 0, "octets": 0})()  # type: ignore[assignment]
+    link.reader.__class__ = type("Broken", (type(link.reader),), {"__slots__": (), "feed": staticmethod(fails)})
 
 
 async def test_row_read_loop_killed(nats_server: NatsServer, connect: Connect) -> None:

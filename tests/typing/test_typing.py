@@ -50,6 +50,7 @@ def mypy(folder: Path) -> dict[str, set[int]]:
     settings = folder / "mypy.ini"
     settings.write_text(
         f"[mypy]\nstrict = True\npython_version = 3.11\nfollow_imports = silent\nmypy_path = {folder / 'stubs'}\n"
+        "no_site_packages = True\n"  # Reading the SDKs of all extras would take minutes.
         "[mypy-google.*]\nignore_errors = True\n"
     )
     command = [BIN / "mypy", "--config-file", settings, "--cache-dir", folder / "cache", "--no-error-summary"]
