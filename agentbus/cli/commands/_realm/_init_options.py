@@ -65,7 +65,8 @@ def add_contents(add: Callable[..., Any]) -> None:
         default=[],
         metavar="NAME[=KEYS]",
         help="add a key-value bucket; repeatable. KEYS is a pattern for the keys that an agent may write. In the "
-        "pattern, {agent} stands for the agent's name, and > matches the rest of a key (default: {agent}.>)",
+        "pattern, {agent} stands for the agent's name, and > matches the rest of a key. Without KEYS, an agent may "
+        "write the keys that start with its name and a dot",
     )
     add(
         "--job",
