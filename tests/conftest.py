@@ -9,10 +9,17 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from .full_collections import full_collection_if_due, no_automatic_full_collections
 from .lag import lagging_links, pytest_addoption
 from .secrets_shown import pytest_runtest_makereport
 
-__all__ = ["lagging_links", "pytest_addoption", "pytest_runtest_makereport"]
+__all__ = [
+    "full_collection_if_due",
+    "lagging_links",
+    "no_automatic_full_collections",
+    "pytest_addoption",
+    "pytest_runtest_makereport",
+]
 
 # Property tests draw the same examples in each run, and take the time that a busy machine needs. With
 # `--hypothesis-profile=default` they draw others.

@@ -62,13 +62,18 @@ class Keeper(Agent):
         return StringValue()
 
 
-async def test_a_request_does_not_overtake_what_was_sent_before_it() -> None:
-    async with Node("memory://", agents={"clerk": (clerk := Clerk())}) as node:
-        for text in "abc":
-            await node.send(StringValue(value=text), to="clerk")
-        await node.request(Int64Value(), StringValue, to="clerk")
-        await turns(3)
-        assert [text[:5] for text in clerk.heard] == ["a", "b", "c", "asked"]
+def test_a_request_does_not_overtake_what_was_sent_before_it() -> None:
+    """Runs in virtual time, because a behavior that has been busy for 2 ms lets other behaviors run."""
+
+    async def scenario() -> None:
+        async with Node("memory://", agents={"clerk": (clerk := Clerk())}) as node:
+            for text in "abc":
+                await node.send(StringValue(value=text), to="clerk")
+            await node.request(Int64Value(), StringValue, to="clerk")
+            await turns(3)
+            assert [text[:5] for text in clerk.heard] == ["a", "b", "c", "asked"]
+
+    run_virtually(scenario())
 
 
 async def test_a_handler_runs_in_its_own_context_and_knows_what_led_to_it() -> None:

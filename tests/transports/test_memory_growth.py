@@ -1,4 +1,7 @@
-"""What a bucket in memory does for a change does not grow with its keys, and a listing grows as they do."""
+"""What a bucket in memory does for a change does not grow with its keys, and a listing grows as they do.
+
+Calls are counted in virtual time, so that a pause of the machine adds no timeouts and no retries.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from agentbus.transports._interface import StoredMessage
 from agentbus.transports.memory._ordered_consumer import WINDOW
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.counted_calls import counted_calls
+from tests.virtual_loop import run_virtually
 
 FEW, MANY = 300, 3_000
 
@@ -41,12 +45,18 @@ async def _listing(keys: int) -> int:
     return calls.number
 
 
-async def test_a_put_beside_a_watch_takes_as_much_in_a_large_bucket() -> None:
-    assert await _put_beside_a_watch(MANY) <= 1.1 * await _put_beside_a_watch(FEW)
+def test_a_put_beside_a_watch_takes_as_much_in_a_large_bucket() -> None:
+    async def scenario() -> None:
+        assert await _put_beside_a_watch(MANY) <= 1.1 * await _put_beside_a_watch(FEW)
+
+    run_virtually(scenario())
 
 
-async def test_a_listing_grows_as_the_keys_do() -> None:
-    assert await _listing(MANY) <= 1.1 * MANY / FEW * await _listing(FEW)
+def test_a_listing_grows_as_the_keys_do() -> None:
+    async def scenario() -> None:
+        assert await _listing(MANY) <= 1.1 * MANY / FEW * await _listing(FEW)
+
+    run_virtually(scenario())
 
 
 async def test_a_follower_is_told_of_a_large_stream_in_several_turns() -> None:
