@@ -212,8 +212,9 @@ async def test_a_tool_waits_for_its_approval(world, framework, way):
         for approved, orders in ((False, []), (True, [500])):
             ask = Ask(text=f'{name} {{"cents": 500}}', session="anna")
             async with world.node.stream(ask, Part, to="support", timeout_s=60) as answer:
-                assert [await anext(answer), await anext(answer)] == [Part(tool=name), Part(waits_for="spending")]
+                parts = [await anext(answer), await anext(answer)]
                 ((where, call),) = await waiting(world.node, desks=1)
+                assert parts == [Part(tool=name), Part(waits_for="spending", question_id=call.id)]
                 await decide(world.node, where, call, approved=approved, desks=1)
                 text = "".join([part.text async for part in answer])
             assert (text == "Result: ordered", world.shop.orders) == (approved, orders)

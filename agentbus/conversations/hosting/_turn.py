@@ -18,7 +18,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, ClassVar, TypeVar
 
-from ...approvals import asks_for
+from ...approvals import asks_for, question_of
 from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, said
 from ...messaging._serialization import clip
 from ...runtime._task_errors import let_go
@@ -253,7 +253,7 @@ class HostedTurn:
             async for piece in pieces:
                 if not isinstance(piece, str):
                     return piece[0]
-                await self._send(Part(waits_for=piece))
+                await self._send(Part(waits_for=piece, question_id=question_of(piece)))
         return None
 
     def _gate(self, tool: ToolSpec, arguments: Mapping[str, Any], blocks: bool) -> Future[str | None]:
