@@ -23,7 +23,7 @@ class ShardConfig:
             have attested it.
         checked: The minimum probability q that an honest worker checks a segment.
         segment_inputs: The maximum number of inputs in one commit.
-        segment_bytes: The bytes of results and checkpoint in one commit. A commit ends after the input that exceeds it.
+        segment_bytes: A commit ends once its results exceed this many bytes. The checkpoint is not counted.
         idle_s: The interval at which an idle holder polls for new input.
         report_s: The interval between a worker's reports to the other workers.
         decide_s: The interval between decisions about which shards to hold.
