@@ -17,6 +17,7 @@ from typing import Any
 from openai import AsyncOpenAI
 
 from agentbus import Agent, Node
+from agentbus.collector import short_pauses
 from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer, langchain_tools, tool
 from agentbus.errors import BudgetExceeded
 
@@ -108,8 +109,9 @@ async def host(channel: Channel, bus: str, url: str, framework: str, name: str, 
     budget = None if durable else Budget("shared", calls=100, per="team")
     agent = Hosted(agent_of(framework, url), name=name, budget=budget, durable=durable, tools=["shop"] * durable)
     async with Node(bus, agents=[agent]):
-        channel.ready()
-        await channel.told(timeout_s=300)
+        with short_pauses():  # as in `agentbus run`; a full collection of a framework's objects delays heartbeats too
+            channel.ready()
+            await channel.told(timeout_s=300)
     return {}
 
 
