@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterator
+from itertools import count
 
 import pytest
 
 NEVER = 1_000_000_000
-DUE = 500
-"""The number of collections of the middle generation after which a full collection is due."""
+EVERY = 400
+"""The number of tests between two full collections."""
+_tests = count(1)
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -26,5 +28,5 @@ def no_automatic_full_collections() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def full_collection_if_due() -> None:
-    if gc.get_count()[2] >= DUE:
+    if next(_tests) % EVERY == 0:
         gc.collect()

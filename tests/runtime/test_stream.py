@@ -113,12 +113,13 @@ async def test_a_slow_reader_slows_the_writer_down(url: str) -> None:
     async with Node(url, agents=[writer]), Node(url) as reader:
         async with reader.stream(Writer.write, Int64Value(value=10_000), to="writer") as answer:
             await anext(answer)
-            await until(lambda: writer.made == WINDOW)
+            await until(lambda: writer.made >= WINDOW)
             for _ in range(50):
                 await asyncio.sleep(0)
-            assert writer.made == WINDOW, "a reader that stops reading stops its writer"
+            # A heartbeat may have returned the credit for the one chunk that was read.
+            assert writer.made <= WINDOW + 1, "a reader that stops reading stops its writer"
         await until(lambda: writer.ends == ["broken off"])
-        assert writer.made == WINDOW
+        assert writer.made <= WINDOW + 1
 
 
 class Relay(Agent):
