@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+FILES = ("config.json", "tokenizer.json", "tokenizer_config.json", "model.safetensors")
+"""The files are requested by name, because a mirror of the hub may be unable to list a repository."""
 CACHE = Path(__file__).parents[2] / "build" / "llama"
 CONTEXT = 1024
 START_S = 120.0
@@ -45,11 +47,13 @@ def model_file():
     """The model as a GGUF file."""
     path = CACHE / f"{MODEL.rpartition('/')[2]}-q8.gguf"
     if not path.exists():
-        from huggingface_hub import snapshot_download
+        from huggingface_hub import hf_hub_download
 
-        folder = snapshot_download(MODEL, local_dir=CACHE / "download", allow_patterns=["*.json", "*.safetensors"])
+        folder = CACHE / "download"
+        for name in FILES:
+            hf_hub_download(MODEL, name, local_dir=folder)
         unfinished = path.with_suffix(".part")
-        _convert(Path(folder), unfinished)
+        _convert(folder, unfinished)
         unfinished.rename(path)
         shutil.rmtree(folder)
     return path
