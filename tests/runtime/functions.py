@@ -63,8 +63,8 @@ def a_lock() -> object:
 def hold(folder: str, name: str) -> None:
     """Says that it runs until it is released or interrupted."""
     path = Path(folder)
-    (path / f"{name}.runs").touch()
     try:
+        (path / f"{name}.runs").touch()
         while not (path / f"{name}.release").exists():
             time.sleep(0.001)
     finally:
