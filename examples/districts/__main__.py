@@ -1,4 +1,4 @@
-"""Four districts learn a model, try it on their own data, and vote. One district then rolls it back alone."""
+"""Four districts learn a model, try it on their own data, and vote. One district's vote then rolls all of them back."""
 
 from __future__ import annotations
 

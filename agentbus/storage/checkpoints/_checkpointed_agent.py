@@ -1,8 +1,9 @@
 """Restores an agent's state before its first message, and saves it periodically and when the agent stops.
 
 A state belongs to an agent name in a realm. An agent that starts under that name, on any node, continues from the
-newest checkpoint and saves it again at once. If two agents with one name run, only the one that started last can save.
-Each save of the other agent raises `Conflict`, which is counted and logged.
+newest checkpoint and saves it again at once. If two agents with one name run, only the one that started last can save,
+or the first to save if the name had no checkpoint. Each save of the other agent raises `Conflict`, which is counted and
+logged.
 """
 
 from __future__ import annotations
