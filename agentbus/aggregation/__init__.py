@@ -1,4 +1,9 @@
-"""Gossip-based aggregation over a whole fleet without a central server: counts, means, extrema and quantiles."""
+"""Computes counts, means, extrema and quantiles across all participating nodes (the *fleet*), without a central server.
+Each node contributes values under a name, and all values with one name form a *series*. The nodes combine the values by
+gossip. In each *round*, a node sends a message, called a *push*, to a random other node. The computation restarts
+regularly, and each run is called an *epoch*. An epoch has *settled* when it has had enough rounds for its estimates to
+be used.
+"""
 
 from __future__ import annotations
 

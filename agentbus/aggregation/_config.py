@@ -18,19 +18,23 @@ PUSH_SUM_SHRINKS = 0.5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AggregationConfig:
-    """The settings of an `Aggregator`. The presets `local`, `lan` and `wan` differ in the period.
+    """The settings of an `Aggregator`. The presets `local`, `lan` and `wan` differ only in `period_s`.
 
     Attributes:
-        mode: With ``"push-pull"``, two nodes average their values. With ``"push-sum"``, a node sends half of its value
-            to another node.
+        mode: What happens in a round. With ``"push-pull"``, a node and a random other node both replace their partial
+            results with the average of the two. With ``"push-sum"``, a node transfers half of its partial result to a
+            random other node.
         period_s: Seconds between two rounds of a node.
-        precision: The relative difference between the nodes' estimates after `settle_rounds` rounds. From then on, the
-            estimates of an epoch are used.
-        epochs: The length of an epoch, in multiples of `settle_rounds`. A new epoch forgets old extrema and the effects
-            of faulty nodes.
-        spread_rounds: The maximum number of random extra rounds, so that few nodes start the next epoch at once.
-        repeats: The number of unanswered pushes that are repeated per round.
-        max_keys: The maximum number of values that a node may contribute. A series takes 3, and each bin takes 1.
+        precision: The relative amount by which the estimates of different nodes may still differ when an epoch has
+            settled. `settle_rounds` computes how many rounds that takes. The estimates of an epoch are used only after
+            those rounds.
+        epochs: The length of an epoch, in multiples of `settle_rounds`. Starting a new epoch discards outdated minima
+            and maxima, and any errors that faulty nodes have introduced.
+        spread_rounds: Each node lengthens an epoch by a random number of rounds, up to this number, so that only a few
+            nodes start the next epoch at the same time.
+        repeats: The maximum number of unanswered pushes that a node sends again in one round.
+        max_keys: The maximum size of a node's contributions, measured in stored numbers. Each series takes 3 numbers
+            (count, sum and sum of squares), plus 1 for each histogram bin that contains values.
     """
 
     mode: Literal["push-pull", "push-sum"] = "push-pull"
@@ -55,8 +59,10 @@ class AggregationConfig:
     def settle_rounds(self, members: int) -> int:
         """Return the number of rounds until the estimates of `members` nodes differ by at most `precision`.
 
-        The deviation shrinks by a constant factor per round. For the count of nodes it starts at sqrt(n) times the
-        mean, which gives ``ceil(log(precision / sqrt(n)) / log(sqrt(shrinks)))``.
+        In each round, the variance between the nodes' estimates is multiplied by a constant, `shrinks`. This constant
+        is about 0.3 for push-pull, and 0.5 for push-sum. When n nodes estimate their own number, the standard deviation
+        starts at sqrt(n) times the mean. The number of rounds is therefore
+        ``ceil(log(precision / sqrt(n)) / log(sqrt(shrinks)))``.
         """
         shrinks = PUSH_PULL_SHRINKS if self.mode == "push-pull" else PUSH_SUM_SHRINKS
         return ceil(log(self.precision / sqrt(max(1, members))) / log(sqrt(shrinks)))
@@ -67,15 +73,15 @@ class AggregationConfig:
 
 
 def local() -> AggregationConfig:
-    """Return the settings for one machine. 128 nodes converge after 5 s."""
+    """Return the settings for one machine. With 128 nodes, the estimates converge after 5 s."""
     return AggregationConfig(period_s=0.2)
 
 
 def lan() -> AggregationConfig:
-    """Return the settings for a data centre. 128 nodes converge after 12 s."""
+    """Return the settings for a data centre. With 128 nodes, the estimates converge after 12 s."""
     return AggregationConfig()
 
 
 def wan() -> AggregationConfig:
-    """Return the settings for links between continents. 128 nodes converge after 48 s."""
+    """Return the settings for links between continents. With 128 nodes, the estimates converge after 48 s."""
     return AggregationConfig(period_s=2.0)

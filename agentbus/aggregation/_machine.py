@@ -49,15 +49,21 @@ from ._quantile_sketch import Summary, bins_of
 class Aggregation:
     """The state machine of the aggregation protocol on one node.
 
+    The class does no I/O. Its methods return *effects*, which are packets that the caller must send.
+
+    The protocol works on *masses*. A mass is a vector that holds the count, the sum, the sum of squares and the bin
+    counts of each series. A node starts each epoch with the mass of its own contributions. In each round, parts of the
+    masses move between nodes, until every node holds the same share of the total.
+
     Args:
         name: The node's name.
-        life: The number of the node's lifetime, which grows with each start.
+        life: A number that identifies this run of the node. It must grow each time that the node starts.
         config: The settings.
         rng: The source of random numbers.
         now: The time in seconds. All later calls must use the same clock.
 
     Attributes:
-        epoch: The current run of the protocol.
+        epoch: The id of the current epoch.
         rounds: The number of rounds that this node has made in the current epoch.
     """
 
@@ -86,7 +92,7 @@ class Aggregation:
 
     @property
     def held(self) -> Mapping[Key, float]:
-        """The mass that this node holds. Over the fleet, `held` and `own` have the same sum."""
+        """The mass that this node holds now. The sum of `held` over all nodes equals the sum of `own`."""
         return self._ledger.held
 
     @property
@@ -96,7 +102,7 @@ class Aggregation:
 
     @property
     def waiting(self) -> int:
-        """The number of unanswered pushes."""
+        """The number of pushes that this node has sent and that have not been answered yet."""
         return len(self._asked)
 
     def next_deadline(self) -> float:
@@ -130,7 +136,7 @@ class Aggregation:
         return []
 
     def step(self) -> list[Effect]:
-        """Run one round regardless of the time. It repeats unanswered pushes, and pushes to a random node."""
+        """Run one round, even if none is due. The node repeats its unanswered pushes, and pushes to a random node."""
         starter = self.epoch.starter
         rootless = self.settled and starter != self.name and starter not in self._peers
         if self.rounds >= self._limit or rootless:
@@ -165,9 +171,11 @@ class Aggregation:
         return sorted({key[0].rpartition("|")[0] for key in mass if key[0]})
 
     def estimate(self, name: str) -> Estimate | None:
-        """Return the estimate for a name from the current epoch if it has settled, or else from the previous epoch.
+        """Return the estimate for the series `name`.
 
-        The result is None if neither is available, and while the mass of a departed node is being removed.
+        The estimate comes from the current epoch if that epoch has settled, and otherwise from the previous epoch. The
+        result is None if neither epoch has an estimate. It is also None while the mass of a node that has left is being
+        removed.
         """
         epoch, rounds, mass, extrema = self._believed()
         found = [key[0] for key in mass if key[1] == COUNT and key[0].rpartition("|")[0] == name]

@@ -108,7 +108,7 @@ class Estimate:
     Attributes:
         nodes: The number of participating nodes, including those that contribute nothing under this name.
         summary: The summary of the values of all nodes.
-        epoch: The run of the protocol that produced the estimate.
+        epoch: The id of the epoch (one run of the computation) that produced the estimate.
         rounds: The number of rounds that this node has made in that epoch.
     """
 

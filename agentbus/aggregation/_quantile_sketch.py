@@ -22,7 +22,10 @@ LARGEST = 1e12
 
 
 class Bins(Protocol):
-    """The bins of a histogram, numbered in ascending order. Bins with equal tags are equal."""
+    """The interface for dividing values into histogram bins, which are numbered in ascending order.
+
+    `Absolute` and `Relative` implement this interface. Two objects with the same `tag` define the same bins.
+    """
 
     @property
     def tag(self) -> str:
@@ -40,10 +43,11 @@ class Bins(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Relative:
-    """Bins whose bounds differ by a factor of ``1 + error``. Use them for latencies, sizes and counts.
+    """Histogram bins that get wider as the values grow. Use them for latencies, sizes and counts.
 
-    There are ``log(1e21) / log(1 + error)`` bins for each sign, which cover the magnitudes from 1e-9 to 1e12. That is
-    4,859 bins for an error of 1%. Only bins that contain values are stored and sent.
+    The two bounds of a bin differ by a factor of ``1 + error``. The bins cover the magnitudes from 1e-9 to 1e12. This
+    takes ``log(1e21) / log(1 + error)`` bins for positive values, and as many for negative values. For an error of 1%,
+    that is 4,859 bins for each sign. Only bins that contain values are stored and sent.
 
     Reference: C. Masson, J. E. Rim, H. K. Lee, DDSketch, PVLDB 12(12), 2019, section 2.
 
@@ -62,11 +66,14 @@ class Relative:
 
     @property
     def tag(self) -> str:
-        """The letter ``r``, followed by the error."""
+        """The string that identifies these bins in messages. It is the letter ``r``, followed by `error`."""
         return f"r{self.error!r}"
 
     def index(self, value: float) -> int:
-        """Return the bin of a value. Zero is in bin 0, and negative values have negative indexes."""
+        """Return the index of the bin that contains a value.
+
+        Zero is in bin 0, and negative values have negative indexes.
+        """
         size = abs(value)
         if size <= SMALLEST:
             return 0
@@ -85,10 +92,10 @@ class Relative:
 
 @dataclass(frozen=True, slots=True)
 class Absolute:
-    """Bins of equal width. Use them for scores, fractions and other values with a known range.
+    """Histogram bins of equal width. Use them for scores, fractions and other values with a known range.
 
     Args:
-        width: the largest error of a quantile, in the unit of the values.
+        width: the width of each bin, in the unit of the values. The error of a quantile is at most this width.
     """
 
     width: float
@@ -102,11 +109,14 @@ class Absolute:
 
     @property
     def tag(self) -> str:
-        """The letter ``a``, followed by the width."""
+        """The string that identifies these bins in messages. It is the letter ``a``, followed by `width`."""
         return f"a{self.width!r}"
 
     def index(self, value: float) -> int:
-        """Return the bin of a value. A bin starts at ``index * width``, and the outermost bins have no outer limit."""
+        """Return the index of the bin that contains a value.
+
+        A bin starts at ``index * width``. Values beyond the lowest or the highest bin are counted in that bin.
+        """
         return min(max(floor(value / self.width), -(1 << 30)), 1 << 30)
 
     def bounds(self, index: int) -> tuple[float, float]:
@@ -133,11 +143,12 @@ class Summary:
         bins: The histogram bins for quantiles. With None, quantiles are not available.
 
     Attributes:
-        count: The number of values. In an estimate, it need not be an integer.
+        count: The number of values. In the summary of an `Estimate`, this number need not be an integer.
         total: The sum of the values.
         squares: The sum of their squares.
-        minimum, maximum: The extrema, which are infinite while the summary is empty.
-        masses: The number of values in each bin.
+        minimum: The smallest value, or infinity while the summary is empty.
+        maximum: The largest value, or minus infinity while the summary is empty.
+        masses: Maps the index of each bin to the number of values in that bin.
     """
 
     __slots__ = ("bins", "count", "masses", "maximum", "minimum", "squares", "total")
@@ -178,7 +189,7 @@ class Summary:
             self.masses[index] = self.masses.get(index, 0.0) + 1.0
 
     def merge(self, other: Summary) -> None:
-        """Add all values of another summary. Raises `ConfigurationError` if its bins differ."""
+        """Add all values of another summary. Raises `ConfigurationError` if the two summaries have different bins."""
         if self.bins != other.bins:
             raise ConfigurationError(
                 f"summaries with bins {self.bins} and {other.bins} can't be merged. Use the same bins for both"
@@ -202,8 +213,8 @@ class Summary:
     def variance(self) -> float:
         """The population variance, or NaN if the summary is empty.
 
-        Its rounding error grows with the square of the mean. If the mean is a thousand times the deviation, subtract a
-        constant from the values.
+        The rounding error of the variance grows with the square of the mean. If the mean is as large as a thousand
+        times the standard deviation, subtract a constant from the values before you add them.
         """
         return max(0.0, self.squares / self.count - self.mean**2) if self.count > 0.0 else nan
 

@@ -23,8 +23,9 @@ PATIENCE_S = 0.1
 class Aggregator(Agent):
     """Computes the count, mean, variance, extrema and quantiles of values across all nodes.
 
-    Host one `Aggregator` on each participating node, under the same agent name, together with
-    `agentbus.membership.Membership`. After an error, the agent resumes and keeps its contributions.
+    Host one `Aggregator` on each participating node, and give it the same agent name on every node. Each of these nodes
+    must also host `agentbus.membership.Membership`. If one of its handlers raises an exception, the aggregator keeps
+    running and keeps its contributions.
 
     Args:
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
@@ -44,7 +45,7 @@ class Aggregator(Agent):
     # -- what this node's other agents call ------------------------------------------------------------------------
 
     def contribute(self, name: str, value: float | Summary) -> None:
-        """Set or replace this node's contribution under a name.
+        """Set or replace this node's contribution to the series `name`. `value` is one number or a `Summary`.
 
         Args:
             name: Any non-empty string without ``|``.
@@ -64,13 +65,13 @@ class Aggregator(Agent):
             self._machine.handle(part, 0.0)
 
     def withdraw(self, name: str) -> None:
-        """Withdraws this node's contribution."""
+        """Remove this node's contribution from the series `name`."""
         self._early.pop(name, None)
         if self._machine is not None:
             self._machine.handle(Withdraw(name), 0.0)
 
     def estimate(self, name: str) -> Estimate | None:
-        """Return the fleet's estimate for a name.
+        """Return this node's estimate of the values that the whole fleet has contributed to the series `name`.
 
         The result is None until the first epoch has settled, which takes `AggregationConfig.settle_rounds` rounds.
         """

@@ -1,4 +1,7 @@
-"""Shared state for a team: notes and counters (CRDTs) that are replicated to each node by gossip.
+"""Shared state for a team of agents. A blackboard, or *board*, holds *notes* (values stored under string keys) and
+counters. Each node has its own copy of the board, and the nodes pass changes on to one another (gossip). Notes and
+counters are conflict-free replicated data types (CRDTs), so the copies converge. A board stores two kinds of *item*,
+also called *entries*: a `Note` for each key, and a `Tally` for each node's part of a counter.
 
 * `Blackboard` is the agent. Host one on each node, under the team's name. See docs/guides/gossip.md.
 * `Seat` gives a policy access to the board while the policy shares its knowledge. `Watch` follows changes.

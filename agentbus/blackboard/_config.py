@@ -16,21 +16,28 @@ class BlackboardConfig:
     """Settings of a blackboard. The presets `local`, `lan` and `wan` differ in `period_s` and `forget_s`.
 
     Attributes:
-        period_s: The time between two rounds of a node, seconds. In each it sends its changes to `fanout` random other
-            nodes, and compares its root with one of them.
-        fanout: The number of nodes that get changes in a round.
-        retransmit: Each node sends a change in ``retransmit * ceil(log10(n + 1))`` rounds, less one for each time that
-            it receives it again. Comparisons find changes that a node has missed.
-        forget_s: The time for which a deletion is remembered, seconds. A node that was cut off for longer brings
-            deleted notes back.
-        max_ahead_s: The most seconds by which the stamp of another node's note may be ahead of this node's clock. A
-            note that is further ahead is accepted later.
-        max_entries: The most notes, deletions and tallies on the board. Beyond it, this node can't write.
-        max_bytes: The approximate maximum size of all entries. From other nodes, twice these limits are accepted, so
-            that boards stay equal if several nodes fill them at once.
+        period_s: Seconds between two gossip rounds of a node. In each round, the node sends its recent changes to
+            `fanout` random other nodes. It also compares a hash of its whole board with one of those nodes, to find
+            changes that either node has missed.
+        fanout: The number of nodes to which a node sends its changes in one round.
+        retransmit: Controls how often a change is sent. In a team of n nodes, each node sends a change in
+            ``retransmit * ceil(log10(n + 1))`` rounds. Each time that the node receives the same change again, it sends
+            the change in one round fewer. A node that misses a change gets it later, when it compares its board with
+            another node.
+        forget_s: Seconds for which the board remembers that a note was deleted. If a node is disconnected for longer
+            than this time, its copies of deleted notes reappear on the other nodes when it reconnects.
+        max_ahead_s: The timestamp of a note from another node may be at most this many seconds ahead of this node's
+            clock. A note that is further ahead is rejected for now, and is accepted later, when the clock has caught up
+            enough.
+        max_entries: The maximum number of entries on the board. Notes, remembered deletions and tallies all count. At
+            the limit, this node cannot add entries.
+        max_bytes: The approximate maximum size of all entries together. A board accepts entries from other nodes up to
+            twice `max_entries` and twice `max_bytes`, so that the copies stay equal if several nodes fill the board at
+            the same time.
         max_value_bytes: The maximum size of one note.
-        message_bytes: The approximate size of one message.
-        burst: The most messages in answer to one comparison; the rest follows in later rounds.
+        message_bytes: The approximate maximum size of one gossip message.
+        burst: When a comparison shows that another node lacks entries, this node sends the entries in at most this many
+            messages. The remaining entries follow in later rounds.
     """
 
     period_s: float = 0.5

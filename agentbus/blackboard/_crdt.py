@@ -25,7 +25,7 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 Value = bytes | str | int | float | bool
-"""The types of a note's value. Integers have 64 bits, and floats are finite."""
+"""The type of a note's value: bytes, a string, an integer that fits into 64 bits, a finite float or a bool."""
 BUCKETS = 64
 OVERHEAD = 64
 """The bytes that are added to an item's size for its numeric fields. They never need more on the wire."""
@@ -34,7 +34,12 @@ MAX_LOGICAL = (1 << 32) - 1
 
 
 class Stamp(NamedTuple):
-    """A time stamp: the reading of a hybrid logical clock, and its actor. The greater stamp is the later one."""
+    """The timestamp of a write. Of two stamps, the greater stamp counts as later.
+
+    `wall_ms` and `logical` are the reading of a hybrid logical clock. `wall_ms` is a time in milliseconds since 1970,
+    and `logical` is a counter that orders stamps with the same `wall_ms`. `actor` names the `Blackboard` instance that
+    made the write.
+    """
 
     wall_ms: int
     logical: int
@@ -63,7 +68,7 @@ class Note:
 
     @cached_property
     def spelled(self) -> bytes:
-        """A canonical encoding, which is equal only for equal items."""
+        """The item in a canonical byte encoding. Two items have the same encoding only if they are equal."""
         wall_ms, logical, actor = self.stamp
         return _joined(
             b"n", self.key.encode(), struct.pack(">QQ", wall_ms, logical), actor.encode(), _spell(self.value)
@@ -71,18 +76,25 @@ class Note:
 
     @property
     def weight(self) -> int:
-        """The approximate size in bytes, which is at least the size on the wire."""
+        """The item's approximate size in bytes. The item is never larger than this in a message."""
         return len(self.spelled) + OVERHEAD
 
     def merge(self, other: Note) -> Note:
-        """Return the later of two notes for one key. For equal stamps, which no honest actor creates, the value
-        decides."""
+        """Return whichever of this note and `other` has the later stamp. Both notes must have the same key.
+
+        If the stamps are equal, the values are compared to break the tie. An honest node never gives two writes the
+        same stamp.
+        """
         return max(self, other, key=lambda note: (note.stamp, _spell(note.value)))
 
 
 @dataclass(frozen=True)
 class Tally:
-    """The sums that one instance of a board has added to a counter, and subtracted from it."""
+    """The part of a counter that one `Blackboard` instance has contributed.
+
+    `actor` names the instance. `plus` is the total that the instance has added to the counter, and `minus` is the total
+    that it has subtracted. The counter's value is the sum of ``plus - minus`` over all its tallies.
+    """
 
     counter: str
     actor: str
@@ -96,16 +108,16 @@ class Tally:
 
     @cached_property
     def spelled(self) -> bytes:
-        """A canonical encoding, which is equal only for equal items."""
+        """The item in a canonical byte encoding. Two items have the same encoding only if they are equal."""
         return _joined(b"t", self.counter.encode(), self.actor.encode(), struct.pack(">QQ", self.plus, self.minus))
 
     @property
     def weight(self) -> int:
-        """The approximate size in bytes, which is at least the size on the wire."""
+        """The item's approximate size in bytes. The item is never larger than this in a message."""
         return len(self.spelled) + OVERHEAD
 
     def merge(self, other: Tally) -> Tally:
-        """Return the maximum of each total, so that no count is lost."""
+        """Return a tally with the larger `plus` and the larger `minus` of the two tallies, so that no count is lost."""
         return Tally(self.counter, self.actor, max(self.plus, other.plus), max(self.minus, other.minus))
 
 
@@ -113,10 +125,13 @@ Item = Note | Tally
 
 
 class Board:
-    """The mergeable state of a board.
+    """One copy of a board's items, which can be merged with other copies.
+
+    Each item has a 64-bit hash, called its *fingerprint*. The board divides the items into 64 *buckets* by fingerprint,
+    so that two nodes can find out which parts of their boards differ.
 
     Attributes:
-        root: The XOR of all fingerprints, which is 0 for an empty board.
+        root: A hash of the whole board. It is the XOR of all fingerprints, and is 0 for an empty board.
         sums: The XOR of the fingerprints in each bucket.
         weight: The approximate size of all items, in bytes.
     """
@@ -147,7 +162,10 @@ class Board:
         return mine.merge(item) if isinstance(mine, Note) and isinstance(item, Note) else _tallies(mine, item)
 
     def merge(self, item: Item) -> bool:
-        """Merges an item. Returns whether the board has changed; then the item is a delta to send."""
+        """Merge an item into the board, and return whether the board has changed.
+
+        If the board has changed, the item should be sent on to other nodes.
+        """
         joined = self.joined(item)
         known = self._items.get(item.id)
         if known is not None and known[0].spelled == joined.spelled:
@@ -170,7 +188,7 @@ class Board:
             self.merge(item)
 
     def discard(self, which: Id) -> None:
-        """Remove an item locally. This is not a merge, so another board may bring the item back."""
+        """Remove the item with the id `which` from this copy only. A later merge may bring the item back."""
         known = self._items.pop(which, None)
         if known is None:
             return
@@ -190,7 +208,7 @@ class Board:
         return known[0] if known else None
 
     def note(self, key: str) -> Value | None:
-        """The value of a key; None if there is none, or it was deleted."""
+        """Return the value of the note under `key`, or None if there is no such note or the note was deleted."""
         item = self.get(Id(key))
         return item.value if isinstance(item, Note) else None
 
@@ -200,7 +218,7 @@ class Board:
         return {note.key: note.value for note in sorted(found, key=lambda note: note.key) if note.value is not None}
 
     def count(self, counter: str) -> int:
-        """The value of a counter; 0 if it does not exist."""
+        """Return the value of a counter, or 0 if the counter does not exist."""
         return sum(tally.plus - tally.minus for tally in self._counters.get(counter, {}).values())
 
     def counts(self) -> dict[str, int]:
@@ -209,7 +227,7 @@ class Board:
 
     @property
     def deleted(self) -> Mapping[Id, Note]:
-        """The tombstones."""
+        """The notes that mark a deletion (tombstones), by id."""
         return self._deleted
 
     @property
@@ -220,7 +238,7 @@ class Board:
     # -- comparing -------------------------------------------------------------------------------------------------
 
     def bucket(self, number: int) -> Mapping[int, Id]:
-        """The items of a bucket, by fingerprint."""
+        """Return the contents of the bucket `number`, as a mapping from each item's fingerprint to the item's id."""
         return self._buckets[number]
 
     def found(self, print_: int) -> Item | None:

@@ -36,20 +36,25 @@ PRINT_BYTES = 8
 
 
 class Gossip:
-    """The gossip state machine of one node. It does no I/O.
+    """The gossip state machine of one node.
+
+    The class does no I/O. Its methods return *effects*, which are actions for the caller to carry out, such as sending
+    a packet. The methods take the time in two forms: `now` is in seconds of a monotonic clock, and `wall` is in seconds
+    since 1970.
 
     Args:
         node: The node's name.
-        life: The node's epoch, which grows with each start.
+        life: The node's start time (its epoch), which grows with each start.
         config: The settings.
         rng: The source of random numbers.
-        now: Seconds of a monotonic clock.
+        now: The current time, in seconds of a monotonic clock.
 
     Attributes:
-        board: The items.
-        actor: The name under which this instance of the board counts. A later instance on the same node has another
-            one, because it does not know the tallies of this one.
-        refused_ahead: The number of received notes whose clock was too far ahead.
+        board: This node's copy of the board.
+        actor: The name that identifies this instance in its tallies and stamps. After a restart, the new instance on
+            the same node uses a different name, because the new instance does not know the earlier tallies.
+        refused_ahead: The number of received notes that were rejected because their timestamps were too far ahead of
+            this node's clock.
         refused_full: The number of received items for which the board had no space.
     """
 
@@ -83,7 +88,7 @@ class Gossip:
         return self._at
 
     def tick(self, now: float, wall: float) -> list[Effect]:
-        """Run a gossip round if one is due. Missed rounds are not repeated.
+        """Run a gossip round if one is due. Missed rounds are skipped.
 
         Args:
             now: Seconds of a monotonic clock.

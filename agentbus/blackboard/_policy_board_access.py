@@ -36,7 +36,8 @@ class BoardHost(Protocol):
 class Seat:
     """Gives one behavior of an agent access to the board. Get a seat from `Blackboard.seat`.
 
-    Each call checks that the behavior's policy still shares its knowledge.
+    A seat is *open* while the behavior's bidding policy allows sharing, that is, while
+    ``agent.policy(behavior).shares`` is true. Each method checks this, and raises `NotSharing` if the seat is closed.
     """
 
     __slots__ = ("_agent", "_behavior", "_host")
@@ -52,7 +53,7 @@ class Seat:
 
     @property
     def open(self) -> bool:
-        """Whether the policy shares its knowledge now."""
+        """Whether the behavior's bidding policy currently allows access to the board."""
         return self._agent.policy(self._behavior).shares
 
     # -- notes -----------------------------------------------------------------------------------------------------
@@ -83,7 +84,7 @@ class Seat:
         self._here().write(Put(_name(key, "key"), None))
 
     def items(self, prefix: str = "") -> dict[str, Value]:
-        """All notes whose keys begin with `prefix`, by key. Raises `NotSharing`, `NotConnected`."""
+        """Return a dict of all notes whose keys start with `prefix`. Raises `NotSharing`, `NotConnected`."""
         return self._board().notes(prefix)
 
     def watch(self, prefix: str = "") -> Watch:
@@ -93,9 +94,9 @@ class Seat:
     # -- counters --------------------------------------------------------------------------------------------------
 
     def add(self, counter: str, amount: int = 1) -> None:
-        """Add to a counter, or subtract a negative amount.
+        """Add `amount` to a counter. Pass a negative amount to subtract.
 
-        Only integers are allowed, because a sum of floats would depend on the order.
+        Only integers are allowed, because a sum of floats would depend on the order of the additions.
 
         Raises:
             NotSharing, BoardFull, NotConnected: As `put`.
@@ -169,12 +170,13 @@ def _value(key: str, value: object, most: int) -> Value:
 
 
 class Watch:
-    """An async context manager and iterator over the changes under a prefix. Get one from `Seat.watch`.
+    """Delivers changes to the notes whose keys start with a given prefix. Get a watch from `Seat.watch`.
 
-    Each change is ``(key, value)``, and the value None means a deletion. The iteration ends when the board stops.
+    A watch is an async context manager and an async iterator. Each change is ``(key, value)``, and the value None means
+    a deletion. The iteration ends when the board stops.
 
-    Changes to one key are coalesced, so at most one change for each note is buffered. The final value of a key is
-    always delivered at least once.
+    If a note changes several times before you read the change, you receive only the latest value, so at most one change
+    for each note is buffered. The final value of a key is always delivered at least once.
     """
 
     def __init__(
@@ -231,7 +233,7 @@ class Watch:
             self._came.set()
 
     def close(self) -> None:
-        """End the watch. Buffered changes can still be read, and a second call does nothing."""
+        """End the watch. You can still read the buffered changes. Calling `close` again does nothing."""
         self._over = True
         self._came.set()
         self._leave(self)

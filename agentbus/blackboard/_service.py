@@ -32,9 +32,10 @@ NOT_STARTED = "the blackboard has not started: host it on the node, before the a
 class Blackboard(Agent):
     """Shares notes and counters among the agents of a team, with a replica on each node. The last write to a note wins.
 
-    The name of the agent is the name of the team, as in ``agents={"couriers": Blackboard(), "anna": Courier(...)}``.
-    Boards with the same name exchange their changes. Host it beside `agentbus.membership.Membership`, which finds the
-    other nodes. Agents read and write through a `seat`.
+    The name that you give to this agent is the name of the team. For example,
+    ``agents={"couriers": Blackboard(), "anna": Courier(...)}`` creates a board for the team "couriers". Boards with the
+    same name exchange their changes. Each node with a board must also host `agentbus.membership.Membership`, which
+    finds the other nodes. Other agents read and write the board through a `Seat`, which the method `seat` returns.
 
     Args:
         config: The settings, the same for all boards of a team. By default `lan()`.
@@ -57,10 +58,11 @@ class Blackboard(Agent):
     # -- for other agents of this node ---------------------------------------------------------------------------------
 
     def seat(self, agent: Agent, behavior: str) -> Seat:
-        """Return a seat for the policy of an agent's behavior, which is given by its method name.
+        """Return a `Seat` through which `agent` can read and write the board.
 
-        The seat is open while ``agent.policy(behavior).shares`` is true, and may be created before the board has
-        started. Raises `AgentNotFound` if there is no such policy.
+        `behavior` is the name of a method of `agent` that has a bidding policy, such as `@cooperative`. The seat can be
+        used only while ``agent.policy(behavior).shares`` is true. You may create a seat before the board has started.
+        Raises `AgentNotFound` if the agent has no method of that name with a bidding policy.
         """
         return Seat(self._present, agent, behavior)
 
@@ -89,23 +91,30 @@ class Blackboard(Agent):
 
     @property
     def machine(self) -> Gossip:
-        """The protocol's state. Raises `NotConnected` before the agent has started."""
+        """The state machine of the gossip protocol. Raises `NotConnected` before the agent has started."""
         if self._machine is None:
             raise NotConnected(NOT_STARTED)
         return self._machine
 
     @property
     def board(self) -> Board:
-        """The items. Agents use their seats instead. Raises `NotConnected` before the agent has started."""
+        """This node's copy of the board. Raises `NotConnected` before the agent has started.
+
+        Other agents should use a `Seat` instead of this attribute.
+        """
         return self.machine.board
 
     def write(self, event: Put | Add) -> None:
-        """Apply a local write. Raises the same errors as `Gossip.handle`."""
+        """Apply a write that a `Seat` on this node has made. Raises the same errors as `Gossip.handle`."""
         ctx = self._here()
         self._tell(self.machine.handle(event, ctx.now(), ctx.clock()))
 
     def follow(self, prefix: str, check: Callable[[], None]) -> Watch:
-        """Start watching the notes whose keys start with `prefix`."""
+        """Return a `Watch` for the notes whose keys start with `prefix`.
+
+        The watch calls the function `check` before it returns each change. A `Seat` passes a function that raises
+        `NotSharing` if the seat is closed.
+        """
         watch = Watch(prefix, self.board.note, check, self._unfollow)
         self._watches[watch] = None
         return watch

@@ -1,4 +1,8 @@
-"""Fault detection for agents, and anomaly detection for data streams.
+"""Fault detection for agents, and anomaly detection for data streams. The nodes that take part are called the *fleet*.
+A node that observes a fault *accuses* the agent. The other nodes check the accusation with a `Reproducer`, and vote on
+it. Each node that confirms the accusation is called a *witness*. When enough witnesses agree (a *quorum*), the agent is
+*convicted*, and this decision is called a *verdict*. A verdict applies to one *lifetime* of the agent's node, which is
+one run of the node from its start to its stop.
 
 Nodes measure each other's agents, and a quorum of nodes decides whether an agent is faulty. Use ``Node(url,
 agents=[Membership(lan()), Detection(quorum_of(1)), ...])``. When a quorum has convicted an agent, the node's agents

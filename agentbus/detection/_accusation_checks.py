@@ -26,10 +26,10 @@ class Reproducer(Protocol):
     """Checks an accusation against what this node can observe itself."""
 
     def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Coroutine[Any, Any, FindingLike]:
-        """Check the evidence, and return a `Finding` or an equivalent enum.
+        """Check the evidence, and return a `Finding` or a member of another enum that has the same values.
 
-        Return `CONFIRMED` or `DENIED` only if the result is certain. An exception counts as `UNKNOWN`, and so does
-        taking longer than `reproduce_s`.
+        Return `CONFIRMED` or `DENIED` only if the result is certain. If the method raises an exception or takes longer
+        than `DetectionConfig.reproduce_s`, the result is `UNKNOWN`.
         """
         ...
 

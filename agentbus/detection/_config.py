@@ -15,16 +15,20 @@ class DetectionConfig:
     """The settings for measuring agents, accusing them and checking accusations.
 
     Attributes:
-        verdicts: the quorum's settings.
+        verdicts: the settings for voting on accusations.
         watch: the settings of the measurements. With None, nothing is measured, and agents are accused only through
             `Detection.accuse`.
-        reproductions: the maximum number of concurrent checks.
-        reproduce_s: the time limit of a check, in seconds. After it, the result is `UNKNOWN`.
-        max_waiting: the maximum number of queued checks per accuser. Further checks return `UNKNOWN`.
-        evidence_bytes: the maximum size of evidence. Larger accusations are neither sent nor accepted.
-        scores: the maximum number of scores per stream that wait to be sent, and that are remembered from all nodes.
-            The oldest are dropped.
-        score_names: the maximum number of streams whose scores are remembered.
+        reproductions: the maximum number of accusations that this node checks at the same time.
+        reproduce_s: the time limit for checking one accusation, in seconds. A check that takes longer has the result
+            `UNKNOWN`.
+        max_waiting: the maximum number of accusations from one node that may wait to be checked. Further accusations
+            from that node get the result `UNKNOWN`.
+        evidence_bytes: the maximum size of an accusation's evidence. An accusation with larger evidence is neither sent
+            nor accepted.
+        scores: the maximum number of anomaly scores that this node stores for one data stream, counting the scores of
+            all nodes (see `Detection.share`). The same limit applies to the stream's scores that wait to be sent. At
+            either limit, the oldest scores are dropped.
+        score_names: the maximum number of data streams for which this node stores scores.
     """
 
     verdicts: VerdictConfig = field(default_factory=VerdictConfig)

@@ -80,21 +80,23 @@ class CachedAgentView(LiveAgents):
 
 
 class Detection(Agent):
-    """Finds faulty agents, together with the `Detection` agents of the other nodes.
+    """Finds faulty agents by working together with the `Detection` agents on the other nodes.
 
-    For each verdict, it publishes a `Fault` to the topic of its own node. If one of its handlers fails, it resumes and
-    keeps its state.
+    For each verdict, this agent publishes a `Fault` event whose topic is the name of its own node. If a handler of this
+    agent raises an exception, the agent keeps running and keeps its state.
 
     Args:
         config: the settings. All nodes of a realm should use the same settings.
-        reproducers: the checker of accusations for each kind of fault. By default, the measurements check "slow",
-            "erring", "overloaded" and "silent".
-        gauges: the application's measurements of agents.
-        thresholds: the distribution of the fleet's scores. The default uses the scores that this node has received.
-        electorate: the nodes that may vote. The default comes from the node's identity. Without an identity, every live
-            node may vote.
-        speaks_for: the agent that represents this node, and is convicted if the node is silent or accuses falsely. The
-            default is this agent.
+        reproducers: maps each kind of fault to the `Reproducer` that checks accusations of that kind. By default,
+            accusations of the kinds "slow", "erring", "overloaded" and "silent" are checked against this node's own
+            measurements.
+        gauges: objects that supply your application's own measurements of agents. See `Gauges`.
+        thresholds: supplies the quantile with which `share` compares an anomaly score. By default, the quantile is
+            computed from the scores that this node has shared or received.
+        electorate: determines which nodes may vote. If this node has an identity (a key that is enrolled in the realm),
+            the default is the realm's list of voters. Otherwise, every live node may vote by default.
+        speaks_for: the name of the agent that represents this node. If the node stops sending reports or makes false
+            accusations, the other nodes convict the named agent. The default is this `Detection` agent.
     """
 
     __agentbus_singleton__ = "a node has one vote in a verdict"
@@ -132,8 +134,9 @@ class Detection(Agent):
     async def accuse(self, kind: str, accused: PeerId, node: str, evidence: str) -> None:
         """Accuse an agent of a fault that this node has observed itself.
 
-        This is best effort. Nothing happens if the agent was already convicted of this fault, is not considered alive,
-        or runs on this node, or if too many cases are open. In the last case, accuse the agent again later.
+        The call is best effort. It does nothing if the agent was already convicted of this kind of fault, is not
+        considered alive, or runs on this node. It also does nothing while too many cases are open, so you must then
+        accuse the agent again later.
 
         Args:
             kind: the kind of fault. The other nodes need a reproducer for it.
@@ -152,14 +155,14 @@ class Detection(Agent):
         return self._quorum.verdicts() if self._quorum else []
 
     def convicted(self, agent: PeerId) -> bool:
-        """Return whether a quorum has convicted the agent of any fault in that lifetime."""
+        """Return whether the agent was convicted of any fault during the lifetime that its `PeerId` identifies."""
         return self._quorum is not None and self._quorum.convicted(agent)
 
     def share(self, name: str, timestamp_s: float, score: float, *, q: float = 0.99) -> bool | None:
-        """Share a score of a stream with the fleet. It is sent within half a second.
+        """Send an anomaly score to the other nodes within half a second.
 
-        Returns whether the score is above the `q` quantile of the fleet's scores, or None while that quantile is
-        unknown.
+        `name` identifies the data stream, and `timestamp_s` is the time of the scored record. Returns whether `score`
+        is above the `q` quantile of the fleet's scores for that stream, or None while the quantile is unknown.
         """
         timestamp_s, score, q = number("timestamp_s", timestamp_s), number("score", score), number("q", q)
         top = self._thresholds.quantile(name, q)
@@ -167,7 +170,7 @@ class Detection(Agent):
         return None if top is None else score > top
 
     def scores(self, name: str) -> list[Scored]:
-        """Return the remembered scores of a stream from all nodes, in order of arrival."""
+        """Return all nodes' scores for the data stream `name` that this node still stores, in order of arrival."""
         return self._shared.known(name)
 
     # -- lifecycle -------------------------------------------------------------------------------------------------

@@ -9,15 +9,19 @@ from typing import NamedTuple, Protocol
 
 
 class Thresholds(Protocol):
-    """The distribution of the fleet's scores, for example from an aggregate."""
+    """Supplies the quantiles with which `Detection.share` compares an anomaly score.
+
+    The quantiles describe the scores of the whole fleet. You can, for example, compute them with
+    `agentbus.aggregation`.
+    """
 
     def quantile(self, name: str, q: float) -> float | None:
-        """Return the `q` quantile of a stream's scores, or None while it is unknown."""
+        """Return the `q` quantile of the scores of the data stream `name`, or None while the quantile is unknown."""
         ...
 
 
 class Scored(NamedTuple):
-    """The score of one record, from 0 to 1. `timestamp_s` is the time in the stream."""
+    """The anomaly score, from 0 to 1, that `node` gave to one record. `timestamp_s` is the record's own timestamp."""
 
     node: str
     timestamp_s: float

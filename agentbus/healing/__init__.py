@@ -1,4 +1,8 @@
-"""Self-healing: respond to faults with quarantine, restarts, re-hosting and probation.
+"""Self-healing responds automatically when an agent is reported as faulty. This agent is called the *accused* agent. It
+can be restarted, *re-hosted* (its work moves to another node), put on *probation* (it gets less work for some time), or
+*quarantined* (its votes, messages and work are ignored). An agent's *standing* is its level of trust: trusted, on
+probation or quarantined. A standing applies to one run of the agent's node. Each run is identified by its start time,
+which is called the *epoch*.
 
 * Host a `Healer` on every node, and configure it with `HealingConfig`. A healer is a `StandingView`.
 * Write your own rules with `Policy`, `on_fault` and `Known`. The actions are `Quarantine`, `Restart`, `Rehost`, `Shed`,

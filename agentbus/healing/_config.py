@@ -15,29 +15,40 @@ class HealingConfig:
     """The limits and timing of self-healing. Times are in seconds of the event loop's clock.
 
     Attributes:
-        faulty: f, the number of nodes that may lie at the same time. A report counts if f + 1 nodes agree, because one
-            of them is honest. At most f nodes are taken out of service at once.
-        max_share: the largest share of the n live nodes that may be quarantined or restarting at once. Together with
-            `faulty`, the limit is ``min(f, floor(max_share * n))``. Byzantine quorums tolerate one third.
-        probation_s: the length of the first probation. The n-th probation within `window_s` lasts
-            ``min(probation_max_s, probation_s * 2 ** (n - 1))``, so it grows for an agent that keeps failing.
+        faulty: the number of nodes that may lie at the same time, called f below. A node adopts a standing that other
+            nodes report only if f + 1 nodes agree, because at least one of those nodes is then honest. At most f nodes
+            are out of service (quarantined or restarting) at once.
+        max_share: the largest fraction of the live nodes that may be out of service at once. `faulty` also applies, so
+            with n live nodes the limit is ``min(f, floor(max_share * n))``. The default is about one third, which is
+            the fraction of faulty nodes that Byzantine quorums tolerate.
+        probation_s: the length of an agent's first probation. Probations get longer for an agent that keeps failing.
+            The n-th probation within `window_s` lasts ``min(probation_max_s, probation_s * 2 ** (n - 1))``.
         probation_max_s: the longest probation.
         probation_weight: the share of work that an agent gets during probation, from 0 to 1.
-        window_s: how long a fault is remembered against the same agent of the same node.
-        escalate_after: the number of faults within `window_s` after which the default policy restarts an agent.
-        repeat_s: the time during which a repeated fault of the same kind and agent is ignored.
-        per_agent, per_kind, per_fleet: the maximum number of restarts, quarantines and re-hostings within `limit_s` for
-            one agent, for one kind of fault, and in total.
-        limit_s: the window of those limits.
-        defer_s: how long a plan that hit a limit is retried, once per second.
-        turn_s: the failover delay. The k-th node in the rendezvous order waits ``k * turn_s`` for an announcement
-            before it acts. It must exceed the time that an event needs to reach all nodes.
-        restart_s: the time within which an announced restart must end the old epoch. After it, the next node requests
-            the restart again. It must exceed the time that a process needs to stop.
+        window_s: how long a fault counts against an agent. Faults are counted by agent name and node name, so a restart
+            does not reset the count.
+        escalate_after: the default policy restarts an agent that has had this many faults of the same kind within
+            `window_s`.
+        repeat_s: after a fault is reported, further reports of the same kind of fault for the same agent are ignored
+            for this long.
+        per_agent: the maximum number of restarts, quarantines and re-hostings, counted together, for one agent within
+            `limit_s`.
+        per_kind: like `per_agent`, but the limit applies to all actions for one kind of fault.
+        per_fleet: like `per_agent`, but the limit applies to the total for all agents and all kinds of fault.
+        limit_s: the length of the sliding time window for `per_agent`, `per_kind` and `per_fleet`.
+        defer_s: if one of the limits above blocks an action, the healer retries that action and the remaining actions
+            for the same fault once per second. It gives up after this time.
+        turn_s: the failover delay. Only one node should perform a restart or a re-hosting, so all nodes compute the
+            same ranking of the nodes by rendezvous hashing. The node of rank k, counted from 0, waits ``k * turn_s``.
+            It then acts unless another node has announced the action. `turn_s` must exceed the time that an event needs
+            to reach all nodes.
+        restart_s: after a restart is announced, the accused agent's node must stop or restart within this time.
+            Otherwise, the next node in the ranking requests the restart again. `restart_s` must exceed the time that a
+            process needs to stop.
         attempts: how many times a node requests the same restart.
-        effect_s: the time limit for the effector and for callbacks.
-        pull_s: seconds between two requests to another node for its standings.
-        dry_run: whether to only plan and log, without changing anything.
+        effect_s: the time limit for one call of an `Effector` method, of `on_restart` or of `on_rehost`.
+        pull_s: at this interval, a healer asks a random other node for the standings that are known to that node.
+        dry_run: if True, the healer only logs the actions that it would take, and changes nothing.
     """
 
     faulty: int = 3
@@ -75,15 +86,15 @@ class HealingConfig:
                 raise ConfigurationError(f"HealingConfig: {name}={getattr(self, name)!r}: use a share, 0 to 1")
 
     def voices(self) -> int:
-        """Return the number of nodes that must agree, which is f + 1."""
+        """Return how many nodes must report a standing before this node adopts it, which is `faulty` + 1."""
         return self.faulty + 1
 
     def may_be_out(self, fleet: int) -> int:
-        """Return how many of `fleet` live nodes may be out of service at once."""
+        """Return how many nodes may be out of service at once if the number of live nodes is `fleet`."""
         return min(self.faulty, int(self.max_share * fleet + 1e-9))
 
     def probation_for(self, faults: int) -> float:
-        """Return the seconds of probation after this many faults within the window."""
+        """Return the length of the probation, in seconds, for an agent that has had `faults` faults in `window_s`."""
         return backoff_s(max(faults, 1) - 1, self.probation_s, self.probation_max_s)
 
     @classmethod

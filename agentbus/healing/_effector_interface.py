@@ -17,14 +17,18 @@ OnRehost = Callable[[str, str, str], Awaitable[None] | None]
 
 
 class Effector(Protocol):
-    """Restarts and re-hosts agents.
+    """The interface to implement if you want to restart and re-host agents in your own way.
 
     Each call is best effort, and must finish within `HealingConfig.effect_s`. A call that raises an exception is
     retried later.
     """
 
     async def restart(self, agent: str, node: str, epoch: int, reason: str) -> None:
-        """Restart the agent, or the whole node if `agent` is empty. The call is repeated if `epoch` does not end."""
+        """Restart the agent, or the whole node if `agent` is empty.
+
+        `epoch` identifies the run of the node that must end. If the node keeps running with that epoch, the call is
+        repeated.
+        """
         ...
 
     async def rehost(self, agent: str, node: str, epoch: int, target: str, reason: str) -> None:

@@ -186,7 +186,9 @@ class Knowledge:
 
 
 class Known:
-    """A read-only view of the node's knowledge at the time of a fault. Rules receive it as an argument.
+    """A read-only view of the live nodes, recent faults and standings that this node knows when a fault arrives.
+
+    Each rule of a `Policy` receives this view as its argument `known`.
 
     Attributes:
         now: the current time, in seconds of the event loop's clock.
@@ -205,7 +207,7 @@ class Known:
 
     @property
     def fleet(self) -> Mapping[str, int]:
-        """The live nodes and their epochs."""
+        """Maps the name of each live node to the node's epoch."""
         return dict(self._knowledge.alive)
 
     @property
@@ -214,7 +216,10 @@ class Known:
         return self._fault.life.node in self._knowledge.alive
 
     def count(self, kind: str | None = None) -> int:
-        """Return the number of the accused agent's faults within the window, including this one, optionally by kind."""
+        """Return how many faults the accused agent has had within `config.window_s`, including the current fault.
+
+        If you pass `kind`, only faults of that kind are counted.
+        """
         this = 1 if kind in (None, self._fault.kind) else 0
         return self._knowledge.count(self._fault.life, self.now, kind) + this
 

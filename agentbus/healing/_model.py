@@ -33,11 +33,12 @@ class Life:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trouble:
-    """A fault, as a rule receives it. It is derived from an `agentbus.faults.Fault` event.
+    """A fault in the form in which a rule receives it. The healer builds it from an `agentbus.faults.Fault` event.
 
     Attributes:
         kind: the kind of fault, such as "lying".
-        life: the agent, in one lifetime of its node.
+        life: identifies the accused agent by the attributes `agent`, `node` and `epoch`. `agent` is empty if the fault
+            concerns the whole node.
         reason: a human-readable explanation.
         witnesses: the nodes that confirmed the fault independently.
         score: the severity, from 0 to 1.
@@ -53,13 +54,13 @@ class Trouble:
 
     @property
     def id(self) -> str:
-        """A key that identifies the fault on every node."""
+        """A key that identifies the fault, and is the same on every node."""
         return f"{self.kind}/{self.life}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Action:
-    """An action that a rule returns. It applies to the accused agent.
+    """The base class of the actions that a rule of a `Policy` can return. An action applies to the accused agent.
 
     Attributes:
         reason: a human-readable explanation, which is appended to the fault's reason.
@@ -67,16 +68,16 @@ class Action:
 
     name: ClassVar[str] = ""
     once: ClassVar[bool] = False
-    """Whether a single node performs the action for the whole fleet."""
+    """Whether a single node performs the action on behalf of all nodes. Otherwise, each node applies it itself."""
     takes_out: ClassVar[bool] = False
-    """Whether the action takes a node out of service."""
+    """Whether the action takes a node out of service, as `Quarantine` and `Restart` do."""
 
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quarantine(Action):
-    """Ignore the agent's votes, messages and work until its node restarts. Every node applies this locally."""
+    """Ignore the agent's votes, messages and work until its node restarts. Each node applies this action itself."""
 
     name = "quarantine"
     takes_out = True
@@ -108,7 +109,7 @@ class Rehost(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shed(Action):
-    """Give the agent less work until the fault is over. Every node applies this locally.
+    """Give the agent less work until the fault is over. Each node applies this action itself.
 
     Attributes:
         share: the share of work to take away, above 0 and at most 1.
@@ -121,10 +122,11 @@ class Shed(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Probation(Action):
-    """Trust the agent less for some time. Every node applies this locally.
+    """Trust the agent less, and give it less work, for some time. Each node applies this action itself.
 
     Attributes:
-        for_s: the duration in seconds. With None, `HealingConfig` determines it, and it grows with each fault.
+        for_s: the duration in seconds. With None, the duration starts at `HealingConfig.probation_s`, and grows with
+            each further fault of the agent.
     """
 
     name = "probation"
@@ -134,7 +136,7 @@ class Probation(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rejoin(Action):
-    """Trust the agent again, unless it is quarantined. Every node applies this locally."""
+    """Trust the agent again, unless it is quarantined. Each node applies this action itself."""
 
     name = "rejoin"
 

@@ -28,7 +28,10 @@ Rule = Callable[[P, Trouble, Known], Iterable[Action]]
 
 
 def on_fault(*kinds: str) -> Callable[[Rule[P]], Rule[P]]:
-    """Mark a method ``def name(self, fault, known)`` as a rule. The method returns the actions in order.
+    """Mark a method of a `Policy` subclass as the rule for the given kinds of fault.
+
+    The method must have the form ``def name(self, fault, known)``, where `fault` is a `Trouble` and `known` is a
+    `Known`. It returns the actions to take, in order.
 
     Args:
         kinds: the kinds of fault, from `agentbus.faults` or your own. ``"*"`` matches faults that no other rule covers.
@@ -75,7 +78,7 @@ class Policy:
     A rule in a subclass replaces the inherited rules for the same kinds of fault.
 
     Attributes:
-        rules: the name of the method for each kind.
+        rules: maps each kind of fault to the name of the method that handles it.
     """
 
     rules: ClassVar[dict[str, str]] = {}
@@ -85,7 +88,9 @@ class Policy:
         cls.rules = _rules_of(cls)
 
     def plan(self, fault: Trouble, known: Known) -> list[tuple[str, Action]]:
-        """Return the actions in order, each with the name of its rule. The list is empty if no rule matches.
+        """Return the actions for a fault in order, as pairs of the rule's name and the action.
+
+        The list is empty if no rule matches the fault.
 
         Raises:
             DefinitionError: the rule returned something other than actions.
@@ -121,7 +126,7 @@ class Policy:
 
     @on_fault(FALSE_ACCUSER)
     def false_accuser(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """Quarantine a false accuser, so that its votes do not count, and restart it."""
+        """Quarantine an agent that has made false accusations, so that its votes do not count, and restart it."""
         return [Quarantine(), Restart()]
 
     @on_fault(SLOW, OVERLOADED)

@@ -122,22 +122,28 @@ MAX_EFFECTS = 64
 
 
 class Healer(Agent):
-    """Responds to faults by applying the rules of a policy, such as quarantine, restart and re-hosting.
+    """Responds to faults with actions such as quarantine, restart and re-hosting, as the rules of a `Policy` direct.
 
-    A healer is a `StandingView`, so you can pass it to agents that need the standings of other agents. Give all nodes
-    the same policy and config. If one of its handlers fails, the healer resumes and keeps its state.
+    A healer implements `StandingView`, so you can pass it to agents that need the standings of other agents. Give all
+    nodes the same policy and config. If one of its handlers raises an exception, the healer keeps running and keeps its
+    state.
 
     Args:
-        policy: the rules. The default is `Policy`.
+        policy: the rules that choose the actions for each fault. The default is `Policy()`.
         config: the settings.
-        effector: restarts and re-hosts agents. By default, the request goes to the healer of the affected node, which
-            calls its `on_restart` or `on_rehost`.
-        on_restart: called when this node must restart. Without it, restart requests are refused.
-        on_rehost: called when this node must take over from another node. Without it, such requests are ignored.
-            Sharding jobs move automatically.
-        load: returns the load of a node, or None if it is unknown. It is used for re-hosting by load.
-        electorate: the nodes that may vote. The default comes from the node's identity. Without an identity, every live
-            node may vote.
+        effector: an `Effector` that restarts and re-hosts agents. Without an effector, the healer sends a request to
+            the node that must restart or take over the work. The healer on that node then calls its own `on_restart` or
+            `on_rehost`.
+        on_restart: a function that is called as ``on_restart(agent, reason)`` when this node must restart. Without this
+            function, requests to restart are refused.
+        on_rehost: a function that is called as ``on_rehost(agent, node, reason)`` when this node must take over an
+            agent from another node. Without this function, such requests are ignored. The work of a sharded job
+            (`agentbus.sharding`) moves automatically, and does not need this function.
+        load: a function that takes a node's name and returns the node's load, or None if the load is unknown.
+            ``Rehost(by="load")`` uses this function to choose the new node.
+        electorate: determines which nodes may vote on an agent's standing. If this node has an identity (a key that is
+            enrolled in the realm), the default is the realm's list of voters. Otherwise, every live node may vote by
+            default.
     """
 
     __agentbus_singleton__ = "each copy would repeat every action"
@@ -173,15 +179,15 @@ class Healer(Agent):
     # -- queries ---------------------------------------------------------------------------------------------------
 
     def standing(self, peer: PeerId) -> Standing:
-        """Return the standing of an agent in one epoch of its node. An unknown agent is `TRUSTED`."""
+        """Return the standing of the agent `peer`, which is given by name and epoch. An unknown agent is `TRUSTED`."""
         return self._knowledge.standing(peer)
 
     def weight(self, peer: PeerId) -> float:
-        """Return the share of work that the agent should get, from 0 to 1."""
+        """Return how much work the agent should get, from 0 (none) to 1 (its full share)."""
         return self._knowledge.weight(peer)
 
     def beliefs(self) -> list[Belief]:
-        """Return all standings other than full trust."""
+        """Return the standing of every agent that this node does not fully trust, or that should get less work."""
         return list(self._knowledge.beliefs())
 
     # -- lifecycle -------------------------------------------------------------------------------------------------
@@ -346,7 +352,7 @@ class Healer(Agent):
             await ctx.publish(to_rehost(perform, ctx.node, ctx.epoch), topic=perform.target)
 
     async def write(self, record: Record, ctx: Context) -> None:
-        """Publish a log entry at once, and queue it for durable storage."""
+        """Publish an entry of the healing log at once, and queue the entry for durable storage."""
         action = to_action(record, ctx.node, ctx.epoch)
         self._journal.add(action)
         ctx.log.info("healing", fault=action.fault, action=action.action, outcome=action.outcome, reason=action.reason)
@@ -393,11 +399,11 @@ class Healer(Agent):
             await self._hosting.rehost(request, ctx)
 
     def agrees(self, life: Life, ctx: Context) -> bool:
-        """Return whether this node knows of a fault of that agent or its node."""
+        """Return whether this node knows of a fault of the agent that `life` identifies, or of that agent's node."""
         return self._machine.agrees(life, ctx.now())
 
     def is_peer(self, node: str, epoch: int, ctx: Context) -> bool:
-        """Return whether that node is alive in that epoch, and is not quarantined."""
+        """Return whether `node` is alive, has the given `epoch`, and is not quarantined."""
         if not epoch or node == ctx.node:
             return epoch == ctx.epoch
         return self._knowledge.alive.get(node) == epoch and node not in self._knowledge.quarantined_nodes()

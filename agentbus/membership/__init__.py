@@ -1,4 +1,7 @@
-"""Cluster membership and failure detection by SWIM with Lifeguard.
+"""Cluster membership and failure detection. The nodes use the SWIM protocol, with its Lifeguard extensions, to find out
+which nodes are alive. Each node regularly *probes* another node by sending a ping and waiting for an acknowledgement
+(*ack*). A node that does not answer is *suspected*. Unless the suspected node announces within the *suspicion timeout*
+that it is alive, it is declared failed.
 
 Use ``Node(url, agents=[Membership(lan()), ...])``. The node's `peers` then include the agents of all nodes in the realm
 that host a `Membership`. The node's agents receive `PeerEvent` and `Fault` (see `agentbus.faults`) on the topic

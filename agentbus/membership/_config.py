@@ -28,47 +28,69 @@ class MembershipConfig:
 
     Start from the preset `local`, `lan` or `wan`, and change single values with `dataclasses.replace`.
 
+    In the formulas, n is the number of live nodes. Each node has a *member table* with the state of every node that it
+    knows, and passes changes to the table on as *updates*. Each node also has a *local health score*, which is 0 while
+    the node is healthy. The score rises when expected replies are missing or when other nodes suspect the node. A
+    higher score slows the node's probes down.
+
     Attributes:
-        period_s: Seconds between two probes (T). It is multiplied by 1 plus the local health score.
-        timeout_s: Seconds to wait for an ack before probing indirectly. It is multiplied in the same way.
+        period_s: Seconds between two probes that a node sends (T in SWIM). The node multiplies this time by
+            ``1 + local health score``.
+        timeout_s: Seconds to wait for an ack. If none arrives, the node asks other nodes to ping the target on its
+            behalf, which is called an *indirect probe*. This time is also multiplied by ``1 + local health score``.
         indirect: The number of nodes that are asked for an indirect probe (k in SWIM).
         alpha: The factor in the minimum suspicion timeout, ``alpha * max(1, log10(n)) * period_s``.
         beta: The maximum suspicion timeout, as a multiple of the minimum.
-        confirmations: The number of further accusers (K) that reduce the timeout to its minimum. At most n - 2 are
-            required.
+        confirmations: The suspicion timeout starts at its maximum, and shrinks as further nodes suspect the same node.
+            It reaches its minimum after this many further nodes (K in Lifeguard), or after n - 2 further nodes if that
+            number is smaller.
         retransmit: Each node forwards an update ``retransmit * ceil(log10(n + 1))`` times (lambda in SWIM).
-        gossip_s, fanout: Pending updates are sent to `fanout` random nodes every `gossip_s` seconds, in addition to
-            being piggybacked on pings and acks.
-        push_pull_s: Seconds between two exchanges of the whole table with a random node. 0 disables them.
-        revive_s: Seconds between two pings to a failed node, which detect a healed partition. 0 disables them.
-        rejoin_s: The mean time in seconds between repeated joins in the whole realm, which reconnect nodes that have
-            forgotten each other. Each node repeats its join every ``n * rejoin_s`` seconds. 0 disables this.
-        join_s: Seconds until a new node repeats an unanswered join. For the same time, a restarted node can override
-            its previous lifetime even if the clock was set back.
+        gossip_s: A node sends its pending updates to `fanout` random nodes every `gossip_s` seconds. The node also
+            attaches the updates to its pings and acks.
+        fanout: The number of random nodes to which a node sends its pending updates every `gossip_s` seconds.
+        push_pull_s: A node exchanges its whole member table with a random node at this interval, in seconds. 0 disables
+            these exchanges.
+        revive_s: A node pings a random failed node at this interval, in seconds, to detect that a network partition has
+            ended. 0 disables these pings.
+        rejoin_s: A starting node announces itself to the realm with a *join* message. Nodes repeat their joins, so that
+            nodes that have forgotten each other reconnect. On average, one node in the realm repeats its join every
+            `rejoin_s` seconds, so each node does so every ``n * rejoin_s`` seconds. 0 disables these repetitions.
+        join_s: Seconds until a new node repeats a join that no node has answered. For this many seconds after joining,
+            a restarted node also takes precedence over its previous run, even if the clock was set back and the
+            previous run therefore seems newer.
         answers: The expected number of nodes that answer a join. Each node answers with probability ``answers / n``.
-        answer_within_s: The seconds over which these answers are spread.
-        probe_order: ``"round-robin"`` probes all nodes in an order that is shuffled for each pass, which bounds the
-            time to the first probe by ``(2n - 1) * T``. ``"random"`` matches the analysis in the SWIM paper.
+        answer_within_s: A node that answers a join first waits for a random time of up to this many seconds.
+        probe_order: How a node chooses the next node to probe. With ``"round-robin"``, it probes all nodes in an order
+            that is shuffled for each pass, so a crashed node is probed within ``(2n - 1) * period_s`` seconds. With
+            ``"random"``, it chooses each target at random, as the analysis in the SWIM paper assumes.
         max_health: The maximum local health score (S in Lifeguard).
-        nack_share: The fraction of ``period_s - timeout_s`` after which an intermediary without an ack sends a nack.
-        reclaim_s: Seconds for which the full records of dead nodes are kept.
+        nack_share: A node that performs an indirect probe and receives no ack reports this to the requesting node with
+            a negative acknowledgement (*nack*). It sends the nack after ``nack_share * (period_s - timeout_s)``
+            seconds.
+        reclaim_s: Seconds for which the member table keeps the full entry of a dead node.
         max_members: The maximum number of known nodes, dead or alive. Further nodes are ignored.
         packet_bytes: The maximum size of the updates in one packet.
-        table_bytes: The maximum size of one push-pull packet. A larger table is sent in several packets.
-        agents_bytes: The maximum size of a node's description of its agents. Further agents are omitted.
-        local_health: Enable Lifeguard's local health multiplier. This and the next three options exist for comparisons.
-        nacks: Enable Lifeguard's nacks, with which an intermediary reports that it received no ack.
-        buddy: Enable Lifeguard's buddy system, in which a ping informs a node that it is suspected.
-        confirm: Enable Lifeguard's dynamic suspicion timeout. Without it, the minimum timeout always applies.
-        voices: The number of nodes that must report a failure, or the suspicion before it, for the failure to be
-            accepted. This node's own failed probe counts as one. With 1, as in SWIM, any member can have any other
-            member declared dead.
+        table_bytes: The maximum size of one packet when a node sends its whole member table. A larger table is sent in
+            several packets.
+        agents_bytes: The maximum size of the list in which a node announces its agents. Agents that do not fit are left
+            out of the list.
+        local_health: Whether the local health score lengthens `period_s` and `timeout_s`. This option, `nacks`, `buddy`
+            and `confirm` exist so that you can compare the protocol with and without each Lifeguard extension.
+        nacks: Enable Lifeguard's nacks (see `nack_share`).
+        buddy: Enable Lifeguard's buddy system, in which a ping to a suspected node informs that node of the suspicion.
+        confirm: Enable Lifeguard's shrinking suspicion timeout (see `confirmations`). With False, the minimum timeout
+            always applies.
+        voices: The number of nodes that must report a node as failed or suspected before this node accepts the reported
+            failure. An unanswered probe that this node sent counts as one report. With 1, as in SWIM, any single node
+            can cause any other node to be declared dead.
         freeze: Declare no failures while this node's own connection or event loop is unhealthy.
-        lag_s: A timer that fires this late shows that the process was paused or starved. The default is a quarter of
-            the default period.
-        settle_s: Seconds without verdicts after such a lag, in which queued packets are processed.
-        outage_settle_s: Seconds without verdicts after a lost connection, in which other nodes can reconnect, too. It
-            should exceed the transport's longest delay between two connection attempts.
+        lag_s: If a timer fires more than this many seconds late, the node assumes that its process was paused or short
+            of CPU time. The default is a quarter of the default `period_s`.
+        settle_s: After a timer has fired more than `lag_s` late, the node declares no failures for this many seconds,
+            so that it can first process the queued packets.
+        outage_settle_s: After a lost connection is restored, the node declares no failures for this many seconds, so
+            that the other nodes can reconnect, too. This time should exceed the transport's longest delay between two
+            connection attempts.
     """
 
     period_s: float = 1.0
@@ -131,14 +153,14 @@ class MembershipConfig:
         return self.alpha * scale(members) * self.period_s
 
     def expected_detection_s(self, members: int) -> float:
-        """Return the expected time in seconds from a crash until it is declared, for `members` live nodes."""
+        """Return the expected seconds from a node's crash until it is declared failed, with `members` live nodes."""
         return 2.0 * self.period_s + self.shortest_s(members)
 
 
 def local() -> MembershipConfig:
-    """Return the settings for one machine or a lightly loaded rack (``T = 0.2``, ``alpha = 3``).
+    """Return the settings for one machine or a lightly loaded rack (``period_s = 0.2``, ``alpha = 3``).
 
-    A crash is declared after 1.1 s with 12 nodes, and after 1.7 s with 128 nodes.
+    A crashed node is declared failed after 1.1 s in a realm of 12 nodes, and after 1.7 s in a realm of 128 nodes.
     """
     return MembershipConfig(
         period_s=0.2,
@@ -158,17 +180,17 @@ def local() -> MembershipConfig:
 
 
 def lan() -> MembershipConfig:
-    """Return the settings for a data centre (``T = 1``, ``alpha = 4``).
+    """Return the settings for a data centre (``period_s = 1``, ``alpha = 4``).
 
-    A crash is declared after 6.3 s with 12 nodes, and after 10.4 s with 128 nodes.
+    A crashed node is declared failed after 6.3 s in a realm of 12 nodes, and after 10.4 s in a realm of 128 nodes.
     """
     return MembershipConfig()
 
 
 def wan() -> MembershipConfig:
-    """Return the settings for links between continents (``T = 5``, ``alpha = 6``).
+    """Return the settings for links between continents (``period_s = 5``, ``alpha = 6``).
 
-    A crash is declared after 42 s with 12 nodes, and after 73 s with 128 nodes.
+    A crashed node is declared failed after 42 s in a realm of 12 nodes, and after 73 s in a realm of 128 nodes.
     """
     return MembershipConfig(
         period_s=5.0,

@@ -45,9 +45,12 @@ MAX_FAREWELLS = 256
 class Swim:
     """The state machine of the membership protocol on one node.
 
+    The class does no I/O. Its methods return *effects*, such as `Send` and `Broadcast`, which the caller must carry
+    out.
+
     Args:
         name: The node's name.
-        epoch: The start of the node's current lifetime.
+        epoch: The node's start time, which distinguishes this run of the node from its other runs.
         config: The settings.
         rng: The source of random numbers.
         now: The time in seconds. All later calls must use the same clock.
@@ -88,11 +91,11 @@ class Swim:
 
     @property
     def over(self) -> bool:
-        """Whether this node has stopped sending, because it has left or was replaced."""
+        """Whether this node has stopped sending, because it has left or a newer node has taken its name."""
         return self.beliefs.over
 
     def start(self, now: float) -> list[Effect]:
-        """Broadcast a join, and start probing."""
+        """Announce this node to all other nodes with a join message, and start probing."""
         config, random = self.config, self._rng.random
         self.started = True
         self._probing.restart(now + random() * config.period_s)

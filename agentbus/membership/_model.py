@@ -140,14 +140,17 @@ class ChangeKind(Enum):
 
 
 class Send(NamedTuple):
-    """Effect: send a packet to a node; `to` may be this node itself (an echo, by way of the broker)."""
+    """An instruction from `Swim` to its caller to send `packet` to the node `to`.
+
+    `to` may be this node itself. The node then tests its own connection by sending the packet through the broker.
+    """
 
     to: str
     packet: Packet
 
 
 class Broadcast(NamedTuple):
-    """Effect: publish a packet to everybody in the realm."""
+    """An instruction from `Swim` to its caller to publish `packet` to all nodes in the realm."""
 
     packet: Packet
 

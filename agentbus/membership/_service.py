@@ -52,11 +52,15 @@ _KINDS: dict[ChangeKind, PeerEventKind] = {
 class Membership(Agent):
     """Detects which nodes and agents are alive, and reports them through `ctx.peers` and events.
 
-    The agent publishes a `PeerEvent` for each change on the topic of its own node. For a failed node it also publishes
-    a `Fault` of kind ``"failed"``, and another with ``recovered`` set if that node returns without a restart.
+    For each change, this agent publishes a `PeerEvent` whose topic is the name of its own node. When a node fails, the
+    agent also publishes a `Fault` of kind ``"failed"``. If the failed node returns without having restarted, the agent
+    publishes a second `Fault` with ``recovered`` set.
 
-    If this node was considered dead and was started again elsewhere, the `Fault` is about this node itself, and the
-    agent stays silent from then on. After an error, the agent resumes and keeps its state.
+    A newer node can replace this node by starting under the same name, for example because this node was considered
+    dead and was started again elsewhere. The agent then publishes a `Fault` about its own node, and sends nothing from
+    then on.
+
+    If a handler of this agent raises an exception, the agent keeps running and keeps its state.
 
     Args:
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
@@ -75,7 +79,10 @@ class Membership(Agent):
         self._look_at = 0.0
 
     def peer_view(self, local: PeerView) -> PeerView:
-        """Return a view of the agents of all live nodes. The hosting node calls this method."""
+        """Return a view of the agents of all live nodes.
+
+        The node that hosts this agent calls the method, and passes a view of its own agents as `local`.
+        """
         self._view = MembershipView(local)
         return self._view
 

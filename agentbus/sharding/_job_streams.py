@@ -24,14 +24,17 @@ Reader = Callable[[int, int, Entry | None], None]
 
 
 class Journal:
-    """Reads and writes the streams of one job.
+    """Reads and writes the two streams that store a job on the broker.
+
+    One stream holds the inputs. The other stream holds each shard's log and the attestations. The broker gives every
+    message in a stream a sequence number.
 
     Args:
         transport: A connected transport.
         realm: The realm of the job.
         job: The job.
-        limits: The limits of each stream. The number of replicas comes from the job. The default is the same as for
-            `ShardConfig.limits`.
+        limits: The storage limits of each stream. The default is the same as for `ShardConfig.limits`. The number of
+            replicas comes from `ShardJob.replicas`, and not from these limits.
         timeout_s: The timeout of one operation.
     """
 
@@ -93,7 +96,10 @@ class Journal:
         return stored.sequence
 
     async def inputs(self, shard: int, after: int, limit: int) -> list[tuple[int, bytes]]:
-        """Return up to `limit` inputs of a shard after the sequence number `after`, each with its sequence number."""
+        """Return up to `limit` inputs of a shard as pairs of sequence number and input.
+
+        Only inputs whose sequence number is greater than `after` are returned.
+        """
         found: list[tuple[int, bytes]] = []
         while len(found) < limit:
             message = await (await self._streams()).after(
@@ -113,7 +119,10 @@ class Journal:
         return message.sequence if message else 0
 
     async def check(self) -> Mapping[int, int]:
-        """Like `counts`, but raise `ConfigurationError` if there are inputs for more shards than the job has."""
+        """Return the same result as `counts`, after checking that the stored inputs fit the job.
+
+        Raises `ConfigurationError` if an input is stored for a shard number that the job does not have.
+        """
         counts = await (await self._streams()).subjects(
             self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s
         )
@@ -126,7 +135,7 @@ class Journal:
         return self._counts(counts)
 
     async def counts(self) -> Mapping[int, int]:
-        """Return the number of inputs of each shard that has any."""
+        """Return a mapping from each shard to its number of inputs. Shards without inputs are left out."""
         counts = await (await self._streams()).subjects(
             self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s
         )
@@ -138,7 +147,9 @@ class Journal:
     # -- result logs -----------------------------------------------------------------------------------------------
 
     async def append(self, shard: int, entry: Claim | Segment, *, expected: int, message_id: str) -> int:
-        """Append to a shard's log, and return the sequence number.
+        """Append an entry to a shard's log, and return the entry's sequence number.
+
+        The write succeeds only if the log's last entry has the sequence number `expected`. Pass 0 for an empty log.
 
         Raises:
             Conflict: The log has newer entries. Read them, because another worker may hold the shard.
@@ -192,7 +203,10 @@ class Journal:
         return None if message is None else (message.sequence, decode_attest(message.body))
 
     async def follow(self, reader: Reader) -> Consumption:
-        """Pass all log entries and attestations of the job to `reader`, in order from the start."""
+        """Call the function `reader` for every log entry and attestation of the job, in order from the start.
+
+        The function is called as ``reader(shard, sequence, entry)``. `entry` is None if it cannot be decoded.
+        """
 
         def receive(message: StoredMessage) -> None:
             kind = message.subject.split(".", 4)[3]

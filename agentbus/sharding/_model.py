@@ -21,26 +21,37 @@ class ShardConfig:
     Attributes:
         liars: The number f of workers that may lie at the same time. A segment is verified when f + 1 other workers
             have attested it.
-        checked: The minimum probability q that an honest worker checks a segment.
-        segment_inputs: The maximum number of inputs in one commit.
-        segment_bytes: A commit ends once its results exceed this many bytes. The checkpoint is not counted.
+        checked: The minimum probability q that at least one honest worker checks a given segment. Workers choose at
+            random which segments to check.
+        segment_inputs: The maximum number of inputs in one segment.
+        segment_bytes: The holder ends a segment and commits it as soon as the results exceed this many bytes. The
+            snapshot of the state, which each segment also contains, does not count.
         idle_s: The interval at which an idle holder polls for new input.
-        report_s: The interval between a worker's reports to the other workers.
-        decide_s: The interval between decisions about which shards to hold.
-        patience_s: The worker of rank k waits k times this long before it takes a free shard.
-        settle_s: How long a worker must have been alive before its shards are handed back to it. The time doubles with
-            each departure within `flap_memory_s`, up to a factor of 32.
-        flap_memory_s: How long a worker's departure is remembered.
-        watchers: The number of top-ranked workers that watch a lease held by a live worker.
-        probation_weight: The relative share of work of a worker on probation. A normal worker has 1.
+        report_s: The interval at which a worker reports to the other workers that it is alive, and which shards it
+            holds.
+        decide_s: The interval at which a worker decides which shards to take and which to release.
+        patience_s: The workers are ranked for each shard by rendezvous hashing, and the worker of rank 0 is the
+            preferred holder. The worker of rank k waits ``k * patience_s`` seconds before it takes a shard that has no
+            holder.
+        settle_s: When the preferred holder of a shard joins or returns, the current holder hands the shard over only
+            after the preferred holder has been alive for this long. The time doubles for each time that the preferred
+            holder has left or failed within the last `flap_memory_s` seconds, up to a factor of 32.
+        flap_memory_s: How long the other workers remember that a worker has left or failed (see `settle_s`).
+        watchers: While a shard's holder is alive, only this many of the best-ranked workers watch the shard's lease in
+            order to take over.
+        probation_weight: How much work a worker gets while it is on probation (trusted less after a fault), relative to
+            a normal worker, whose weight is 1.
         limit: The maximum number of shards per worker, or 0 for no limit.
-        recheck_s: Seconds after which workers draw again whether to check an unverified segment.
-        max_checks: The maximum number of queued checks per worker. Beyond it, the oldest is dropped and may be drawn
-            again.
+        recheck_s: Every `recheck_s` seconds, a worker chooses at random again whether to check a segment that is still
+            unverified.
+        max_checks: The maximum number of segments that wait to be checked by one worker. Beyond this limit, the worker
+            drops the oldest waiting segment of the author that has the most waiting segments. A dropped segment may be
+            chosen again later.
         commit_s: The timeout of one commit attempt.
         leases: The lease settings.
-        limits: The limits of each of the job's two streams. The number of replicas comes from the job. By default
-            nothing expires, because a log is useless without its start.
+        limits: The storage limits of each of the job's two streams on the broker. One stream holds the inputs, and the
+            other holds the shards' logs. The number of replicas comes from `ShardJob.replicas`, and not from these
+            limits. By default nothing expires, because a log is useless without its first entries.
     """
 
     liars: int = 1
@@ -87,9 +98,12 @@ class ShardConfig:
     def draw_probability(self, others: int) -> float:
         """Return the probability with which a worker checks another worker's segment.
 
-        Of n other workers, up to f lie and may never check, which leaves h = n - f honest ones. For at least one of
-        them to check with probability q, each must check with probability 1 - (1 - q)^(1/h). For f + 1 of them to check
-        on average, each must check with probability (f + 1)/h. The result is the larger of the two, or 1 if h < 1.
+        `others` is the number of workers other than the segment's author. Up to f (`liars`) of these workers may lie
+        and never check, which leaves ``h = others - f`` honest workers. Two conditions apply. First, the probability
+        that at least one honest worker checks must be q (`checked`), so each worker must check with probability
+        ``1 - (1 - q)^(1/h)``. Second, f + 1 honest workers must check on average, so each worker must check with
+        probability ``(f + 1)/h``. The result is the larger of these two probabilities, but at most 1. If ``h < 1``, the
+        result is 1.
 
         Args:
             others: The number of workers other than the segment's author.
@@ -107,12 +121,12 @@ def local() -> ShardConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShardJob:
-    """A job with a fixed number of shards, which is independent of the number of workers.
+    """Describes a sharded job. The number of shards is fixed, and does not depend on the number of workers.
 
     Attributes:
         name: The name of the job, which must match ``[A-Za-z0-9_-]+``.
         shards: The number of shards. They are numbered from 0.
-        replicas: The number of copies of the job's streams and leases in a cluster.
+        replicas: The number of copies of the job's streams and leases that a cluster of brokers stores.
     """
 
     name: str
@@ -128,7 +142,12 @@ class ShardJob:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """The first log entry of a new holder. It voids the segments after the sequence number `rewind_to`."""
+    """The log entry with which a worker takes over a shard.
+
+    `holder` is the worker, and `node` is its node. `token` is the *fencing token*, a number that increases with each
+    new holder, so that late writes of a former holder can be ignored. All segments after the sequence number
+    `rewind_to` become void.
+    """
 
     holder: PeerId
     node: str
@@ -138,15 +157,15 @@ class Claim:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Segment:
-    """One commit, which holds the results of several inputs.
+    """One commit to a shard's log. A segment holds the results of several inputs.
 
     Attributes:
-        token: The holder's fencing token.
+        token: The fencing token of the holder that wrote the segment (see `Claim`).
         previous: The sequence number of the previous segment, or 0 for the first segment.
         inputs: The sequence numbers of the inputs, in ascending order.
         results: One result for each input.
         digest: The SHA-256 of `checkpoint`.
-        checkpoint: The snapshot of the state after this segment.
+        checkpoint: The shard's state after this segment, as `ShardWorker.snapshot` returned it.
     """
 
     token: int
@@ -159,7 +178,11 @@ class Segment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Attest:
-    """An attestation: `by` has computed segment number `segment` again with the same results."""
+    """An attestation, which states that a segment is correct.
+
+    The worker `by` has computed the segment again, and got the same results. `segment` is the segment's sequence number
+    in the log.
+    """
 
     segment: int
     by: PeerId
@@ -191,9 +214,11 @@ class Progress:
     """The progress of one shard, as one worker knows it.
 
     Attributes:
-        holder: The holder according to the log, or None before the first claim.
+        holder: The holder according to the shard's log, or None if no worker has claimed the shard yet.
         position: The sequence number of the last committed input, or 0.
-        committed, verified: The number of committed inputs, and how many of them are in verified segments.
+        committed: The number of inputs whose results are committed.
+        verified: How many of the committed inputs are in verified segments, counting up to the first unverified
+            segment.
         void_segments: The number of voided segments.
         backlog: The number of waiting inputs.
     """

@@ -18,7 +18,7 @@ class ShardOutcome:
     Attributes:
         results: Pairs of an input's sequence number and its result, in order. Only live segments are included.
         inputs: The number of inputs of the shard.
-        verified: How many of `results` are verified, counting from the first.
+        verified: The number of verified results, counted from the start of `results` up to the first unverified result.
         void_segments: The number of voided segments.
         ignored: The number of ignored log entries, such as late writes of a former holder.
     """
@@ -48,7 +48,7 @@ class Outcome:
         return sum(len(shard.results) - shard.verified for shard in self.shards)
 
     def results(self) -> list[bytes]:
-        """All results, by the order in which the inputs were stored."""
+        """Return the results of all shards, in the order in which their inputs were stored."""
         found = [pair for shard in self.shards for pair in shard.results]
         return [result for _, result in sorted(found)]
 
@@ -62,8 +62,9 @@ async def collect(
         transport: A connected transport, such as ``ctx.transport`` or ``node.transport``.
         job: The job.
         realm: The realm of the job.
-        liars: A segment is verified when `liars` + 1 other workers have attested it.
-        trusted: Returns whether a worker's attestations count.
+        liars: The number of workers that may lie at the same time. A segment is verified when `liars` + 1 workers other
+            than its author have attested it.
+        trusted: A function that takes a worker's `PeerId`, and returns whether that worker's attestations count.
 
     Raises:
         ConfigurationError: The stored job has more shards than `job`.

@@ -64,12 +64,13 @@ class ShardLog:
     Attributes:
         claim: The last accepted claim, or None if no worker has held the shard.
         links: The live segments, in order.
-        last: The sequence number of the last entry, which the next write must expect. Attestations are not entries of
-            the log.
+        last: The sequence number of the log's last entry. The next call of `Journal.append` must pass this number as
+            `expected`. Attestations do not count as entries of the log.
         void: The number of segments that were live and have been voided.
         ignored: The number of ignored entries.
         committed: The number of inputs in the live segments.
-        holders: The accepted claims by token. They identify the author of a segment, even a void one.
+        holders: Maps each fencing token to the accepted claim with that token. Use a segment's token to look up the
+            segment's author, even if the segment is void.
     """
 
     def __init__(self) -> None:
@@ -104,11 +105,14 @@ class ShardLog:
         return self.claim.token if self.claim else 0
 
     def link(self, sequence: int) -> LiveSegment | None:
-        """Return the segment with this sequence number if it is live."""
+        """Return the live segment with this sequence number, or None if there is no such live segment."""
         return self._by_sequence.get(sequence)
 
     def apply(self, sequence: int, entry: Entry | None) -> bool:
-        """Apply the next entry, and return whether it was accepted. None stands for an undecodable entry."""
+        """Update the state with the next log entry, and return whether the entry was accepted.
+
+        Pass None as `entry` if the entry could not be decoded.
+        """
         if isinstance(entry, Attest):
             return self._attest(entry)
         if sequence <= self.last:
@@ -176,16 +180,18 @@ class ShardLog:
     # -- verification ----------------------------------------------------------------------------------------------
 
     def verified(self, liars: int, trusted: Trust = everybody) -> int:
-        """Return how many of `links` are verified, counting from the start up to the first gap."""
+        """Return the number of verified segments in `links`, counted from the start up to the first unverified one."""
         for index, link in enumerate(self.links):
             if not link.verified(liars, trusted):
                 return index
         return len(self.links)
 
     def suspect(self, condemned: Iterable[int], liars: int, trusted: Trust = everybody) -> int | None:
-        """Find the segment to rewind to, which precedes the first suspect segment.
+        """Return the sequence number to which the log must be rewound, or None if no segment is suspect.
 
-        A segment is suspect if it is unverified, and is either condemned or written by an untrusted author.
+        The result identifies the segment just before the first suspect segment, or is 0 for the start of the log. Only
+        unverified segments can be suspect. Such a segment is suspect if its sequence number is in `condemned`, or if
+        the function `trusted` returns False for its author.
 
         Args:
             condemned: The sequence numbers of segments that must not be built on.
@@ -204,7 +210,7 @@ class ShardLog:
 
 
 def fold(entries: Iterable[tuple[int, Entry | None]]) -> ShardLog:
-    """Compute the state of a shard from pairs of sequence number and entry."""
+    """Build the `ShardLog` of a shard from its log entries, which you pass as ``(sequence number, entry)`` pairs."""
     log = ShardLog()
     for sequence, entry in entries:
         log.apply(sequence, entry)

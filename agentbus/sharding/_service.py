@@ -28,25 +28,28 @@ TICK_S = 0.05
 
 
 class Accuse(Protocol):
-    """A receiver of accusations, such as `Detection.accuse`.
+    """The type of function through which a worker accuses the author of a wrong segment.
 
-    Calls are best effort, and repeat while the segment is live.
+    `Detection.accuse` is such a function. It is called as ``accuse(kind, accused, node, evidence)``. Calls are best
+    effort, and the worker repeats the accusation while the wrong segment is live.
     """
 
     def __call__(self, kind: str, accused: PeerId, node: str, evidence: str) -> Awaitable[None] | None: ...
 
 
 class ShardWorker(Agent):
-    """An agent that processes the shards of a job, which survives the loss of workers.
+    """An agent that processes shards of a job. If a worker is lost, the other workers take over its shards.
 
-    A subclass implements `begin`, `step`, `snapshot` and `restore`. Their results must depend only on the shard's
-    inputs. A subclass whose ``__init__`` does not call this one must set `job`.
+    A subclass implements `begin`, `step`, `snapshot` and `restore`. The results of these methods must depend only on
+    the shard's inputs. If the ``__init__`` of a subclass does not call ``super().__init__``, it must set ``self.job``.
 
     Args:
         job: The job.
         config: The job's settings.
-        standing: A source of the standings of other workers, such as the `Healer`. By default all are trusted.
-        accuse: Receives accusations about wrong segments, for example `Detection.accuse`. By default they are logged.
+        standing: An object that reports whether each worker is trusted, on probation or quarantined, such as the
+            `Healer` of `agentbus.healing`. By default, all workers are trusted.
+        accuse: A function that is called when this worker finds a wrong segment, for example `Detection.accuse`.
+            Without this function, wrong segments are only logged.
     """
 
     __agentbus_singleton__ = "shards are assigned by the agent's name"
@@ -78,7 +81,10 @@ class ShardWorker(Agent):
         raise self._unwritten()
 
     def step(self, state: Any, batch: bytes) -> bytes:
-        """Process one input by changing the state, and return the result. Do not use a clock, random numbers or I/O."""
+        """Process the input `batch`, update `state` in place, and return the result for that input.
+
+        Do not use a clock, random numbers or I/O.
+        """
         raise self._unwritten()
 
     def snapshot(self, state: Any) -> bytes:
@@ -106,14 +112,17 @@ class ShardWorker(Agent):
         return self._scheduler.progress() if self._scheduler else []
 
     def lag_s(self) -> dict[int, float]:
-        """Return the seconds since the last commit for each shard with waiting input, by this worker's clock.
+        """Return a dict that maps each shard with waiting inputs to the seconds since the shard's last commit.
 
-        Compare these values to find slow workers. `Progress.holder` names the holder of each shard.
+        The times are measured with this worker's clock. Compare them to find slow workers. `Progress.holder` names the
+        holder of each shard.
         """
         return self._scheduler.lag_s() if self._scheduler else {}
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
-        """Process an accused segment again. Return `CONFIRMED` if it is wrong and the accused worker committed it.
+        """Check an accusation by recomputing the segment that `evidence` names.
+
+        Return `CONFIRMED` if the segment is wrong and the worker `accused` committed it.
 
         Args:
             kind: The kind of accusation. Only ``"lying"`` can be reproduced.

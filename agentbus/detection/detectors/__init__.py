@@ -1,4 +1,6 @@
-"""Streaming anomaly detectors. Each scores a record, then learns from it, and can save its state as bytes.
+"""Streaming anomaly detectors. A *record* is one data point of a stream, and consists of one or more numbers. A
+detector gives each record a score from 0 (normal) to 1, and then learns from the record. A detector can save its state
+as bytes, which are called a *snapshot*.
 
     detector = make("default")
     score = detector.score(timestamp_s, value)      # from 0 (normal) to 1
@@ -55,13 +57,15 @@ DETECTORS: Mapping[str, Callable[[], Detector]] = MappingProxyType(
         "river-gaussian": gaussian,
     }
 )
-"""The factory of each built-in detector, by name."""
+"""Maps the name of each built-in detector to a function or class that creates the detector."""
 OF_SEVERAL = frozenset({"half-space-trees"})
 """The multivariate detectors, which score all values of a record together."""
 
 
 def make(name: str, values: int = 1) -> Detector:
-    """Create the named detector for records with `values` values. A univariate detector is created per value.
+    """Create the detector `name` (a key of `DETECTORS`) for records that consist of `values` numbers each.
+
+    If the detector is univariate and a record has several numbers, each number gets its own instance of the detector.
 
     Raises:
         UnknownDetector: no detector has that name.

@@ -25,7 +25,8 @@ class Together(UnivariateDetector):
     Args:
         name: the name stored in snapshots.
         parts: the detectors.
-        quiet: the number of records after a score during which only higher scores are reported.
+        quiet: suppresses repeated alarms. After the detector has returned a score above 0, the next `quiet` records
+            score 0 unless their score is higher than that score.
     """
 
     def __init__(self, name: str, parts: Sequence[UnivariateDetector], quiet: int = QUIET) -> None:
@@ -52,16 +53,19 @@ class Together(UnivariateDetector):
         return score
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return (self._quiet, *(each for part in self._parts for each in part.settings()))
 
     def state(self) -> Sequence[float]:
-        """Return the learned state. Each part contributes the length of its state, and then that state."""
+        """Return the learned state as a sequence of floats.
+
+        For each detector in `parts`, the sequence contains the length of that detector's state, followed by the state.
+        """
         states = [part.state() for part in self._parts]
         return (self._left, self._told, *(each for state in states for each in (len(state), *state)))
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         left, told, *rest = state
         for part in self._parts:
             length = int(rest[0]) if rest else 0
@@ -73,10 +77,10 @@ class Together(UnivariateDetector):
 
 
 class EachValue:
-    """Runs one detector for each value of a record. The record's score is the highest of their scores.
+    """Runs a separate detector for each value of a record. The record gets the highest of the detectors' scores.
 
     Args:
-        make: creates a univariate detector.
+        make: a function without arguments that creates a univariate detector.
     """
 
     NAME = "each-value"
@@ -88,7 +92,7 @@ class EachValue:
         self._detectors: list[Detector] = []
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
-        """See `Detector.score`. A missing name is treated as NaN."""
+        """See `Detector.score`. If a record is a mapping that lacks one of the names, that value counts as NaN."""
         value = record_of(value)
         if isinstance(value, Mapping):
             if not self._detectors:
@@ -136,7 +140,7 @@ def default() -> Together:
 def best() -> Together:
     """Create the most accurate built-in detector.
 
-    It flags a record if the value, its recent mean, or its distance from the usual value at this time of day leaves the
-    observed range.
+    The detector follows three quantities: the value, the recent mean of the values, and the value's distance from the
+    usual value at this time of day. It flags a record if any of these quantities leaves the range observed so far.
     """
     return Together("best", (OutOfRange(), MeanOutOfRange(), DayOutOfRange()))

@@ -20,7 +20,11 @@ _HALF_SQUARED = HALF * HALF
 
 
 class ZScore(UnivariateDetector):
-    """Scores a value by its exponentially weighted z-score. `weight` is the newest record's weight, between 0 and 1."""
+    """Scores a value by its z-score, which is its distance from the mean in standard deviations.
+
+    The mean and the standard deviation are exponentially weighted. The argument `weight` is the weight of the newest
+    record, between 0 and 1.
+    """
 
     NAME = "ewma"
 
@@ -44,7 +48,7 @@ class ZScore(UnivariateDetector):
         return score
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return (self._weight,)
 
     def state(self) -> Sequence[float]:
@@ -52,6 +56,6 @@ class ZScore(UnivariateDetector):
         return (self._seen, self._mean, self._variance)
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         seen, mean, variance = state
         self._seen, self._mean, self._variance = int(seen), mean, variance

@@ -18,26 +18,26 @@ from agentbus._validation import plain
 from agentbus.errors import AgentBusError, ConfigurationError
 
 Value = float | Sequence[float] | Mapping[str, float]
-"""One record: a number, a sequence of numbers, or numbers by name.
+"""The type of one record, which is a number, a sequence of numbers, or a mapping from names to numbers.
 
 NaN marks a missing value. All records of a stream must have the same length or the same names.
 """
 
 
 class UnknownDetector(ConfigurationError, LookupError):
-    """No detector has that name."""
+    """The name that was passed to `make` is not the name of a built-in detector."""
 
 
 class ExtraMissing(ConfigurationError, ImportError):
-    """A detector needs a package that is not installed. The message names the extra that installs it."""
+    """A detector needs a package that is not installed. The error message names the pip extra to install."""
 
 
 class BadRecord(AgentBusError, ValueError):
-    """The shape of a record does not fit the detector, or differs from the earlier records."""
+    """A record has a shape that the detector does not accept, or a different shape from the earlier records."""
 
 
 class SnapshotInvalid(AgentBusError, ValueError):
-    """The bytes are truncated or damaged, or belong to another detector or version.
+    """A snapshot is truncated or damaged, or was made by another kind or version of detector.
 
     The detector is unchanged. Restore an earlier snapshot, or create a new detector and replay the records from the
     start.

@@ -56,7 +56,7 @@ class OutOfRange(UnivariateDetector):
         return beyond / (beyond + TOLERANCE * (high - low)) if seen >= WARM else 0.0
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return ()
 
     def state(self) -> Sequence[float]:
@@ -64,13 +64,16 @@ class OutOfRange(UnivariateDetector):
         return (self._seen, self._low, self._high)
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         seen, low, high = state
         self._seen, self._low, self._high = int(seen), low, high
 
 
 class MeanOutOfRange(UnivariateDetector):
-    """Flags an exponentially weighted mean outside its observed range. This detects small but lasting changes."""
+    """Detects small but lasting changes by following the exponentially weighted mean of the values.
+
+    A record is flagged if it moves the mean outside the range that the mean has covered so far.
+    """
 
     NAME = "mean-range"
 
@@ -87,7 +90,7 @@ class MeanOutOfRange(UnivariateDetector):
         return self._range.next(timestamp_s, mean)
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return (self._span,)
 
     def state(self) -> Sequence[float]:
@@ -95,7 +98,7 @@ class MeanOutOfRange(UnivariateDetector):
         return (self._mean, *self._range.state())
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         mean, seen, low, high = state
         self._mean = mean
         self._range.become((seen, low, high))
@@ -104,9 +107,10 @@ class MeanOutOfRange(UnivariateDetector):
 class DayOutOfRange(UnivariateDetector):
     """Flags a value that is ordinary in general, but unusual for the time of day.
 
-    The day is divided into bins of `BIN_S` seconds, and each bin has a usual value. Every day, the bin's mean updates
-    that value with the weight `LEARN`. The score is 0 until a bin is visited for the second time. A stream with at most
-    one record per day has no daily pattern.
+    The day is divided into bins of 5 minutes (`BIN_S`), and the detector learns a usual value for each bin. The usual
+    value is a moving average over the days, in which the mean of the newest day has the weight 0.2 (`LEARN`). Records
+    in a bin score 0 until the stream reaches that bin for the second time. The detector finds no daily pattern in a
+    stream that has at most one record per day.
     """
 
     NAME = "day-range"
@@ -139,7 +143,7 @@ class DayOutOfRange(UnivariateDetector):
         self._bin, self._sum, self._count = now, 0.0, 0
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return self._distance.settings()
 
     def state(self) -> Sequence[float]:
@@ -147,7 +151,7 @@ class DayOutOfRange(UnivariateDetector):
         return (self._bin, self._sum, self._count, *self._distance.state(), *self._usual)
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         now, total, count, mean, seen, low, high, *usual = state
         if len(usual) != self.BINS or not -1 <= now < self.BINS:
             raise ValueError("not a state of this detector")

@@ -26,7 +26,10 @@ MOST = 64
 
 
 class RelativeEntropy(UnivariateDetector):
-    """Scores the relative entropy between the last `WINDOW` values and earlier windows."""
+    """Scores how much the distribution of the last 52 values (`WINDOW`) differs from earlier windows of that size.
+
+    The difference is measured as relative entropy.
+    """
 
     NAME = "entropy"
 
@@ -80,7 +83,7 @@ class RelativeEntropy(UnivariateDetector):
             self._counts[self._bin(x)] += 1
 
     def settings(self) -> Sequence[float]:
-        """Return the settings that a snapshot must match."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
         return (BINS, WINDOW)
 
     def state(self) -> Sequence[float]:
@@ -89,7 +92,7 @@ class RelativeEntropy(UnivariateDetector):
         return (self._low, self._high, self._at, len(self._window), *self._window, *known)
 
     def become(self, state: Sequence[float]) -> None:
-        """Load a state that `state` returned."""
+        """Replace the learned state with a sequence that the method `state` returned earlier."""
         low, high, at, length, *rest = state
         window, known = rest[: int(length)], [int(count) for count in rest[int(length) :]]
         if len(window) != length or len(window) > WINDOW or not 0 <= at < WINDOW or len(known) % BINS:

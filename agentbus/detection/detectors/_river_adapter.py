@@ -28,12 +28,17 @@ class AnomalyModel(Protocol):
 
 
 class RiverModel:
-    """Wraps one of river's anomaly models as a `Detector`.
+    """Wraps an anomaly model of the River library as a `Detector`.
+
+    A snapshot does not contain the model, but only the number of records so far and their hash. After `restore`, you
+    must therefore *replay* these records by passing them to `score` again.
 
     Args:
         name: the name stored in snapshots.
-        make: creates an untrained model. Every call must return an identical model, so set any seed there.
-        one_number: whether the model takes a single number as its target (`SupervisedAnomalyDetector`).
+        make: a function without arguments that creates an untrained model. Every call must return an identical model,
+            so set any random seed inside the function.
+        one_number: whether the model takes each record as a single number, which is passed as the target `y`. River's
+            `SupervisedAnomalyDetector` models work in this way.
 
     The model's score is clipped to the range 0 to 1. A record with a NaN or an infinity scores 0 and is not learned.
     """

@@ -13,24 +13,26 @@ class VerdictConfig:
     """How many witnesses must agree on a verdict, and how long they may take.
 
     Attributes:
-        faulty: f, the number of nodes that may lie at the same time. A verdict needs f + 1 witnesses, so that at least
-            one is honest. To guarantee f + 1 honest witnesses, the fleet needs n >= 2 f + 1 nodes, including the
-            accused's node.
+        faulty: the number of nodes that may lie at the same time, called f below. A verdict needs f + 1 witnesses, so
+            that at least one witness is honest. To guarantee f + 1 honest witnesses, the fleet needs at least 2 f + 1
+            nodes, including the node of the accused agent.
         max_false: the number of false accusations after which the accuser is convicted. An accusation is false if f + 1
             other nodes deny it.
         case_s: seconds until an undecided case expires. A new accusation can reopen it.
         memory_s: seconds for which decided cases and denied accusations are remembered.
-        again_s: seconds until a vote is repeated. While the case is undecided, each pause is 1.5 times the previous
-            one. With a loss rate p, a vote is still missing after k attempts with probability p^k. Once the case is
-            decided, the pauses double, so the vote is repeated about log2(memory_s / again_s) more times.
+        again_s: how many seconds a node waits before it first sends its vote again, in case the vote was lost. While
+            the case is undecided, each further pause is 1.5 times as long as the previous pause. If messages are lost
+            with probability p, a vote is still missing after k attempts with probability p^k. Once the case is decided,
+            the pauses double, so the vote is repeated about log2(memory_s / again_s) more times.
         slow_again_s: the longest pause between repeated votes in an undecided case, in seconds.
         retry_s: seconds until a check with the result `UNKNOWN` is retried. The delay doubles each time.
         tries: the maximum number of attempts to check one accusation.
-        patience_s: seconds after confirming a case during which a node opens no other case of that kind against the
-            same agent. If other nodes have opened several, all nodes check the case whose evidence sorts first.
-            Otherwise the votes would be split across the cases, and none would reach a quorum.
-        author_cases: the maximum number of open cases per accusing node. If max_cases > f * author_cases, lying nodes
-            cannot crowd out the honest nodes.
+        patience_s: after a node has confirmed a case, it waits this many seconds before it opens another case against
+            the same agent for the same kind of fault. If other nodes have opened several such cases, all nodes check
+            the case whose evidence string comes first in sort order. Without these rules, the votes would be split
+            across the cases, and no case would reach a quorum.
+        author_cases: the maximum number of undecided cases that one node may have opened. If max_cases > f *
+            author_cases, lying nodes cannot use up all of `max_cases`, so honest nodes can still open cases.
         max_cases: the maximum number of remembered cases.
         max_convicted: the maximum number of remembered verdicts. The oldest are forgotten.
     """

@@ -31,8 +31,11 @@ from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publis
 class Quorum:
     """The state machine that counts votes and reaches verdicts on one node.
 
+    The class does no I/O. Its methods return *effects*, which are actions for the caller to carry out, such as
+    publishing a vote.
+
     Args:
-        me: this node's witness.
+        me: the agent that votes on behalf of this node, together with the node's name.
         peers: the live agents.
         config: the settings.
     """
@@ -61,7 +64,7 @@ class Quorum:
         return self._effects()
 
     def tick(self, now: float) -> list[Effect]:
-        """Expire old cases, and return the repeated votes and retried checks that are due."""
+        """Remove expired cases, and return the effects that are due, which repeat votes and retry checks."""
         self.docket.expire(now)
         for track in self.docket:
             if track.again_at <= now:
@@ -81,7 +84,10 @@ class Quorum:
         return None if due == inf else due
 
     def needed(self, case: Case, now: float) -> bool:
-        """Return whether a queued check is still needed. If it is not, do not report a result for it."""
+        """Return whether a case that waits to be checked still needs the check.
+
+        If this method returns False, do not report a result for that check.
+        """
         track = self.docket.get(case)
         if track is None or not track.busy:
             return False
@@ -95,7 +101,10 @@ class Quorum:
         return False
 
     def convicted(self, agent: PeerId, kind: str | None = None) -> bool:
-        """Return whether the agent was convicted in that lifetime, of any fault or of the given kind."""
+        """Return whether the agent was convicted during the lifetime that its `PeerId` identifies.
+
+        If you pass `kind`, only convictions for that kind of fault count.
+        """
         if kind is not None:
             return (agent, kind) in self._convicted
         return any(name == agent for name, _ in self._convicted)

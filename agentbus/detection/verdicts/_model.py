@@ -10,7 +10,11 @@ from ...peers import PeerId
 
 
 class Finding(Enum):
-    """The result of checking an accusation."""
+    """The result of checking an accusation.
+
+    `CONFIRMED` means that the fault is real, and `DENIED` means that the accusation is wrong. `UNKNOWN` means that the
+    check could not decide.
+    """
 
     CONFIRMED = "confirmed"
     DENIED = "denied"
@@ -18,13 +22,16 @@ class Finding(Enum):
 
 
 class Case(NamedTuple):
-    """The subject of an accusation. All accusations against one agent with the same evidence form one case.
+    """An alleged fault on which the nodes vote.
+
+    Accusations belong to the same case if they name the same agent, the same kind of fault and the same evidence.
 
     Attributes:
         kind: the kind of fault, from `agentbus.faults` or defined by the application.
-        accused: the agent, in one lifetime of its node.
+        accused: the accused agent. A `PeerId` holds the agent's name and the start time of its node.
         node: the node that hosts the agent.
-        evidence: the data that a reproducer needs to check the case. The quorum does not interpret it.
+        evidence: the data that a `Reproducer` needs to check the accusation. The voting protocol does not interpret
+            this string.
     """
 
     kind: str
@@ -79,14 +86,16 @@ Event = Vote | Accuse | Found
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """A quorum's verdict, final for that lifetime of the agent.
+    """A quorum's decision that an agent is faulty. The decision is final until the agent's node restarts.
 
     Attributes:
         kind: the kind of fault.
         agent: the convicted agent.
         node: the node that hosts the agent.
-        reason: the evidence.
-        witnesses: the nodes that confirmed the fault, sorted by name. There are more than `faulty` of them.
+        reason: the evidence that came with the accusation. If the agent is convicted of false accusations, this field
+            gives the number of those accusations instead.
+        witnesses: the nodes that confirmed the fault, sorted by name. There are more than `VerdictConfig.faulty` of
+            them.
     """
 
     kind: str

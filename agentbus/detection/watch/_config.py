@@ -12,35 +12,47 @@ from ...errors import ConfigurationError
 class WatchConfig:
     """The thresholds for abnormal measurements, and how long they must be exceeded.
 
-    A value is an outlier if it exceeds all three limits that `deviations`, `ratio` and `z` define.
+    Each node regularly sends a *load report* with the latency, error rate and queue length of its agents. Each node
+    also sends *probes*, which are pings that measure how quickly the other nodes reply.
+
+    A measured value is an outlier if it exceeds all three limits that `deviations`, `ratio` and `z` define. The first
+    two limits compare an agent with the other agents of its group, which do similar work. The third limit compares the
+    agent with its own history.
 
     Attributes:
-        report_s: seconds between two reports of a node's load.
+        report_s: seconds between two load reports of a node.
         probe_s: seconds between two probes. With n nodes, each node probes each other node about every
             (n - 1) * probe_s seconds. If that interval is longer than half of `stale_s`, a witness may have no recent
             result, and then cannot confirm an accusation. With the defaults, probe results are compared reliably in
             fleets of up to 13 nodes. For a larger fleet, lower `probe_s` or raise `stale_s`.
-        fanout: the number of nodes that receive each report, or 0 for all nodes. With k of n nodes, each report costs k
-            messages, whatever the size of the fleet. The recipients are drawn at random each time, so `stale_s` should
-            be at least 3 * report_s * n / k.
-        deviations: K in the limit median + K * 1.4826 * MAD, computed from the other agents' values. The factor 1.4826
-            converts the MAD of a normal distribution to its standard deviation (Hampel 1974).
-        ratio: the factor in the limit ratio * median. It is needed because the MAD of equal values is 0.
-        z: the number of standard deviations by which a value must exceed the agent's own exponentially weighted mean.
-        alpha: the weight of the newest value in that mean.
-        warm: the number of normal values that an agent needs before `z` applies.
-        least: the minimum number of peers with a fresh value that a comparison needs.
-        persist_s: seconds for which a value must be an outlier without a break, over at least 3 samples.
-        silent_s: seconds without a report or reply after which a live node counts as silent. It must be long enough for
-            membership to detect dead nodes first. An observer that receives nothing for a quarter of this time assumes
-            that it was cut off itself, and restarts the timer.
+        fanout: the number of nodes that receive each load report, or 0 for all nodes. With a fanout of k, each report
+            costs k messages, whatever the size of the fleet. The recipients are drawn at random each time, so in a
+            fleet of n nodes, `stale_s` should be at least 3 * report_s * n / k.
+        deviations: sets the first limit, which is median + deviations * 1.4826 * MAD. The median and the MAD (median
+            absolute deviation) are computed from the other agents' values. The factor 1.4826 converts the MAD of a
+            normal distribution to its standard deviation (Hampel 1974).
+        ratio: sets the second limit, which is ratio * median. This limit is needed because the MAD is 0 if the other
+            agents' values are all equal.
+        z: sets the third limit, which lies `z` standard deviations above the exponentially weighted mean of the agent's
+            own earlier values.
+        alpha: the weight of the newest value in the exponentially weighted mean that `z` refers to.
+        warm: the limit that `z` sets applies only after this many normal values have been measured for the agent.
+        least: an agent is compared with its group only if at least this many other agents of the group have a recent
+            value (see `stale_s`).
+        persist_s: an agent is accused only after its values have been outliers for this many seconds without a break,
+            and for at least 3 measurements in a row.
+        silent_s: a live node counts as silent if no load report and no reply to a probe has arrived from it for this
+            many seconds. The time must be long enough for `Membership` to detect a dead node first. If this node
+            receives nothing from any node for a quarter of this time (but at least 4 * report_s), it assumes that its
+            own connection was down, and restarts the timer.
         stale_s: seconds after which a value is too old to be compared.
-        lag_s: the tolerated lag of this node's event loop, in seconds. After a longer lag, the node suspects no agent
-            for `persist_s`.
+        lag_s: how many seconds this node's event loop may run late. After a longer delay, the node suspects no agent
+            for the next `persist_s` seconds.
         latency_floor_s: latencies below this value never count as slow.
         error_floor: error rates below this value are never abnormal.
         queue_floor: queue lengths below this value are never abnormal.
-        max_values: the maximum number of remembered (agent, measure) pairs.
+        max_values: the maximum number of measurement histories that this node stores. There is one history for each
+            combination of an agent and a measured quantity.
     """
 
     report_s: float = 0.5

@@ -74,7 +74,7 @@ Key = tuple[PeerId, str]
 
 
 class Watch:
-    """The state machine that compares one node's measurements of agents, and finds the outliers.
+    """The state machine that finds abnormal agents on the basis of the measurements that one node has collected.
 
     Args:
         node: this node's name. A node never suspects its own agents.
@@ -98,10 +98,10 @@ class Watch:
     # -- measurements ----------------------------------------------------------------------------------------------
 
     def heard(self, who: Witness, now: float) -> None:
-        """Record a report or reply from a node.
+        """Record that a load report or a reply to a probe has arrived from the node of `who`.
 
-        If nothing has arrived from any node for a while, this node was cut off itself. The silence of other nodes then
-        counts from now.
+        If nothing had arrived from any other node for a while (see `WatchConfig.silent_s`), this node assumes that its
+        own connection was down. It then measures the silence of the other nodes from `now`.
         """
         if who.node != self._node:
             if now - self._anybody_at > max(4 * self.config.report_s, self.config.silent_s / 4):
@@ -111,14 +111,21 @@ class Watch:
             self._heard[who] = now
 
     def late(self, lag_s: float, now: float) -> None:
-        """Record a lag of this node's event loop. Measurements from a long lag are discarded."""
+        """Record that this node's event loop ran `lag_s` seconds late.
+
+        If the delay exceeds `WatchConfig.lag_s`, the measurements from that time are discarded.
+        """
         if lag_s > self.config.lag_s:
             self._doubtful_until = now + self.config.persist_s
             for history in self._histories.values():
                 history.forget()
 
     def rest(self, node: str, groups: Mapping[str, int], now: float) -> None:
-        """Record how many idle agents of each group a node's report did not list."""
+        """Record how many idle agents `node` has left out of its load report.
+
+        A load report lists only some of a node's idle agents, and counts the others. `groups` maps the name of each
+        group of agents to that count.
+        """
         if len(self._resting) < self.config.max_values:
             self._resting.take(node, groups, now)
 
@@ -153,7 +160,7 @@ class Watch:
         return found + silent
 
     def finding(self, kind: str, agent: PeerId, measure: str, now: float) -> Finding:
-        """Check another node's suspicion against this node's own measurements."""
+        """Check another node's accusation against this node's own measurements, and return a `Finding`."""
         if now < self._doubtful_until:
             return Finding.UNKNOWN
         if measure == SILENCE and kind == SILENT:

@@ -23,16 +23,17 @@ SILENCE = "silence"
 
 
 class Measured(NamedTuple):
-    """One measured value of one agent, by one observer.
+    """One value that a node has measured for one agent.
 
     Attributes:
         agent: the agent.
         node: the node that hosts the agent.
-        measure: the measure's name. Larger values are worse.
-        value: the number, in the measure's unit.
-        group: the name of a group of agents that do similar work, and are compared with each other.
-        kind: the kind of fault if the value is too large.
-        floor: values below this limit are never abnormal. It has the measure's unit.
+        measure: the name of the measured quantity, such as "latency". Larger values of the quantity must be worse.
+        value: the measured value, in the unit of that quantity.
+        group: the name of the agent's group. The agents of a group do similar work, so their values are compared with
+            each other.
+        kind: the kind of fault that the agent is accused of if the value is too large.
+        floor: values below this limit are never abnormal. The limit has the same unit as `value`.
     """
 
     agent: PeerId
@@ -77,8 +78,11 @@ class Suspicion(NamedTuple):
 
 
 class Gauges(Protocol):
-    """An application's own measurements of agents, for example their backlogs. Best effort."""
+    """Supplies your application's own measurements of agents, such as their backlogs, on a best-effort basis."""
 
     def measured(self) -> Iterable[Measured]:
-        """Return the current values for agents on any node. It is called once per report, and must not block."""
+        """Return the current measurements as `Measured` values. The measured agents may run on any node.
+
+        `Detection` calls this method every `WatchConfig.report_s` seconds. The method must not block.
+        """
         ...
