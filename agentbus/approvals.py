@@ -22,10 +22,11 @@ TWO_OF = "two_of"
 
 
 def two_of(*names: str) -> str:
-    """Require two different people to approve a call, each under a different one of the named approvals.
+    """Require two different people to approve a call.
 
-    Use it as in ``@rpc(..., approval=two_of("treasurer", "auditor", "chair"))``. A rejection by any of them refuses the
-    call.
+    Each argument is the name of an approval, as in ``@rpc(..., approval=two_of("treasurer", "auditor", "chair"))``. The
+    two people must approve under two different names from this list, for example one as treasurer and one as auditor.
+    If any approver rejects the call, the call is refused.
 
     Raises:
         DefinitionError: There are fewer than two names, or a name is repeated.

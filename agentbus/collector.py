@@ -30,16 +30,17 @@ GROWTH = 2
 
 @contextmanager
 def short_pauses(clock: Callable[[], float] = time.thread_time) -> Generator[None]:
-    """Keep garbage collection pauses short in the whole process while the block runs.
+    """Keep garbage collection pauses short in the whole process while the ``with short_pauses():`` block runs.
 
     `agentbus.run` and ``agentbus run`` do this automatically. A program that starts a `Node` itself should enter the
-    block after its agents have started. Entering runs one full collection.
+    block after its agents have started. Entering the block runs one full collection. Inside the block, objects that
+    survive a slow collection are frozen with `gc.freeze`, so that later collections can skip them.
 
-    The block has no effect if the garbage collector is disabled. On exit, the thresholds are restored and all objects
-    are unfrozen, including any that the program froze itself.
+    The block has no effect if the garbage collector is disabled. When the block ends, the collector's thresholds are
+    restored and all objects are unfrozen, including any that the program froze itself.
 
     Args:
-        clock: Returns the CPU time of the current thread in seconds.
+        clock: A function that returns the CPU time of the current thread in seconds.
     """
     if not gc.isenabled() or not hasattr(gc, "freeze"):
         yield

@@ -174,7 +174,7 @@ class ConfigurationError(AgentBusError):
     """The program or its settings contain a mistake. Nothing was sent.
 
     Remedy:
-        Correct the value that the message names.
+        Correct the value that the error message names.
     """
 
 
@@ -182,7 +182,7 @@ class DefinitionError(ConfigurationError, TypeError):
     """A decorator or an agent class is used incorrectly. The error is raised at import time.
 
     Remedy:
-        The message says what to write instead.
+        The error message says what to write instead.
     """
 
 
@@ -219,7 +219,7 @@ class AgentNotFound(ConfigurationError, LookupError):
 
 
 class ConnectionFailed(AgentBusError):
-    """The base class of errors between a node and its broker."""
+    """Something failed between a node and its broker."""
 
     code = 503
 
@@ -228,7 +228,7 @@ class NotConnected(ConnectionFailed):
     """The node is not connected to the broker. Nothing was sent or buffered.
 
     Remedy:
-        Try again later, because the node reconnects automatically. Publish events that must not be lost with
+        Try again later, because the node reconnects automatically. If an event must not be lost, publish it with
         `durable=True`.
     """
 
@@ -236,9 +236,10 @@ class NotConnected(ConnectionFailed):
 
 
 class Unauthorized(ConnectionFailed):
-    """The broker rejected the credentials or the subject, or a node rejected a frame.
+    """The broker rejected the credentials or the subject, or a node rejected a message.
 
-    A node rejects a frame that is unsigned, too old, replayed, or sent under a name that its signer may not use.
+    A node that verifies signatures rejects a message that is unsigned, too old, replayed, or sent under a name that its
+    signer may not use.
 
     Remedy:
         Check the identity's role and agents with `agentbus identity show FILE`, and check the broker's permissions.
@@ -250,10 +251,11 @@ class Unauthorized(ConnectionFailed):
 
 
 class NotYetTrusted(Unauthorized):
-    """A frame was rejected, but may be accepted later.
+    """A signed message was rejected, but may be accepted later.
 
-    Its timestamp is ahead of this node's clock, this node does not know the issuer of its enrolment yet, or its sender
-    is graylisted.
+    There are three possible causes. The message's timestamp is ahead of this node's clock, or this node does not yet
+    know the issuer of the sender's certificate (enrolment), or the sender is temporarily blocked for misbehavior
+    (graylisted).
 
     Remedy:
         Keep the clocks synchronized. Durable events are delivered again later.
@@ -274,7 +276,7 @@ class StorageFailed(ConnectionFailed):
     """The stream did not acknowledge a durable message in time. The message may or may not have been stored.
 
     Remedy:
-        Publish the message again if its handlers are idempotent, because it may then be stored twice.
+        Publish the message again, but only if its handlers are idempotent, because the message may end up stored twice.
     """
 
     retryable = True
@@ -303,7 +305,7 @@ class Conflict(StorageFailed):
 
 
 class RequestFailed(AgentBusError):
-    """The base class of errors of a request to another agent."""
+    """A request to another agent failed."""
 
 
 class NoResponders(RequestFailed):
@@ -331,7 +333,7 @@ class DeadlineExceeded(RequestFailed, TimeoutError):
 class Busy(RequestFailed):
     """The receiver could not take the request.
 
-    If its mailbox is full, the sender exceeds its rate limit, or the receiver is stopping, the work was not started. If
+    The work was not started if the cause is a full mailbox, an exceeded rate limit, or a receiver that is stopping. If
     the agent was restarted while it handled the request, the work may be partly done.
 
     Remedy:
@@ -346,17 +348,19 @@ class Refused(RequestFailed):
     """The agent understood the request and declined it.
 
     Remedy:
-        The message contains the agent's reason. The same request will be declined again.
+        The error message contains the agent's reason. The same request will be declined again.
     """
 
     code = 403
 
 
 class EscrowRefused(Refused):
-    """The escrow ledger declined a transaction. No funds were moved.
+    """The escrow ledger, which holds buyers' payments until they are released, declined a transaction.
+
+    No funds were moved.
 
     Remedy:
-        The message names the account, hold or transaction, and says what to do.
+        The error message names the account, the hold (reserved funds) or the transaction, and says what to do.
 
     Attributes:
         reason: The cause, as a value of `agentbus.market.Reason`.
@@ -370,7 +374,9 @@ class EscrowRefused(Refused):
 
 
 class UnknownTab(Refused):
-    """A request to a priced behavior names a tab that this process of the seller does not have. No work was done.
+    """A request to a behavior that charges money refers to an unknown tab (a running bill).
+
+    The seller's process that received the request does not have this tab. No work was done.
 
     Remedy:
         Open a new tab. `agentbus.hire.hire` does this automatically.
@@ -378,11 +384,13 @@ class UnknownTab(Refused):
 
 
 class BudgetExceeded(Refused):
-    """A call to a language model could cost more than its budget has left, and was not made. Or a hired call or a
-    computation has reached its `limit`.
+    """A call to a language model was not made, because it could cost more than its budget has left.
+
+    The error is also raised when a paid call or computation through `agentbus.hire` reaches its spending `limit`.
 
     Remedy:
-        Increase the budget's limit. `agentbus budget ls` shows what was spent, and what killed processes have reserved.
+        Increase the budget's limit. `agentbus budget ls` shows how much was spent, and how much is still reserved by
+        processes that were killed.
 
     Attributes:
         results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
@@ -396,11 +404,13 @@ class BudgetExceeded(Refused):
 
 
 class HandlerFailed(RequestFailed):
-    """The handler raised an exception that is not an agentbus error, or its agent was stopped before it finished.
+    """The handler raised an exception that is not an agentbus error, or the agent was stopped before the handler
+    finished.
 
     Remedy:
-        Fix the handler. The log of its node has the traceback. After a stop, `error_type` is ``"Cancelled"`` and
-        `retryable` is true, so send the request again if its work may be done twice.
+        Fix the handler. The traceback is in the log of the handler's node. If the agent was stopped, `error_type` is
+        ``"Cancelled"`` and `retryable` is true. In that case, send the request again if the work may safely be done
+        twice.
 
     Attributes:
         error_type: The class name of the exception.
@@ -417,10 +427,12 @@ class HandlerFailed(RequestFailed):
 
 
 class TurnCancelled(HandlerFailed):
-    """A durable turn was ended with `Node.cancel` or `Context.cancel`. Its `error_type` is ``"Cancelled"``.
+    """A durable turn (one run of an ``@rpc(..., durable=True)`` method) was cancelled.
+
+    `Node.cancel` or `Context.cancel` ended the turn. The error's `error_type` is ``"Cancelled"``.
 
     Remedy:
-        Send a new request if the work is still needed. The cancelled turn may have done a part of it.
+        Send a new request if the work is still needed. The cancelled turn may have done part of the work.
     """
 
     def __init__(self, text: str = "", *, error_type: str = "Cancelled") -> None:
@@ -440,17 +452,19 @@ class SchemaMismatch(RequestFailed):
 
 
 class HopLimitExceeded(RequestFailed):
-    """A chain of messages that cause one another exceeded the limit, `Node(max_hops=64)`. It is most likely a loop.
+    """A chain of messages that cause one another became longer than the node's `max_hops` (64 by default).
+
+    Most likely, handlers are sending messages to one another in a loop.
 
     Remedy:
-        Break the loop, or drive it with `@every`.
+        Break the loop. If the repetition is intended, start each round from an `@every` method.
     """
 
     code = 508
 
 
 class TooFewReplies(RequestFailed):
-    """A gather ended with fewer than `at_least` replies.
+    """A call of `gather` ended with fewer than `at_least` replies.
 
     Remedy:
         Retry, wait longer, or lower `at_least`.
@@ -472,10 +486,13 @@ class TooFewReplies(RequestFailed):
 
 
 class InvalidBid(RequestFailed):
-    """A cost, bid, weight or score is not a finite number, is negative, or exceeds the job's value.
+    """A number that is used in bidding for a job is invalid.
+
+    A cost, bid, weight or score must be a finite number. A cost, bid or weight must not be negative, and a bid must not
+    exceed the job's value.
 
     Remedy:
-        Correct the cost or strategy of the policy that the message names.
+        Correct the cost method or the strategy of the bidding behavior that the error message names.
     """
 
     code = 422
@@ -521,32 +538,33 @@ class AllFailed(RequestFailed):
 class PayloadTooLarge(AgentBusError, ValueError):
     """The message is too large.
 
-    The limit is 64 MiB. If the receiver does not use agentbus, the message cannot be transferred as content, and the
-    broker's limit applies, which is 1 MiB by default.
+    The limit is 64 MiB. If the receiver does not use agentbus, the broker's own limit applies, which is 1 MiB by
+    default. A message above the broker's limit has to be transferred through the content store, and only receivers that
+    use agentbus support this.
 
     Remedy:
-        Store the data with `content.put`, and send its address. For receivers that do not use agentbus, increase
-        `max_payload` of the nats-server.
+        Store the data with `content.put`, and send the address of the stored data instead. For receivers that do not
+        use agentbus, increase `max_payload` of the nats-server.
     """
 
     code = 413
 
 
 class NotSharing(AgentBusError):
-    """A policy that does not share its knowledge tried to read or write its team's board.
+    """An agent tried to read or write its team's blackboard, but its bidding policy does not allow sharing.
 
     Remedy:
-        Use `shares=True`, or a weight below 0.5.
+        Pass `shares=True` to the bidding decorator, or use a `weight` below 0.5.
     """
 
     code = 403
 
 
 class BoardFull(AgentBusError):
-    """A team's board has reached its limit of entries or bytes. Nothing was written.
+    """A team's blackboard has reached its limit of entries or bytes. Nothing was written.
 
     Remedy:
-        Delete notes, or raise `max_entries` or `max_bytes` of the board on all nodes.
+        Delete notes, or raise `max_entries` or `max_bytes` of the blackboard on all nodes.
     """
 
     code = 507
@@ -568,10 +586,13 @@ class CheckpointInvalid(AgentBusError):
 
 
 class LedgerInvalid(AgentBusError):
-    """An audit log, a note or a proof is altered, truncated, or not signed by the expected key.
+    """An audit log, or a signed checkpoint or proof for it, failed verification.
+
+    The data is altered, truncated, or not signed by the expected key.
 
     Remedy:
-        Run `agentbus audit verify` with a witness's checkpoint. The command names the first altered record.
+        Run `agentbus audit verify` with a checkpoint from a witness, which is an agent that co-signs the log's
+        checkpoints. The command names the first altered record.
 
     Attributes:
         index: The first suspect record, or None if no record is suspect.
@@ -585,10 +606,10 @@ class LedgerInvalid(AgentBusError):
 
 
 class ChainFailed(AgentBusError):
-    """An EVM chain refused a request or a transaction, or the key has too few coins.
+    """An Ethereum-compatible (EVM) blockchain refused a request or a transaction, or the account has too few coins.
 
     Remedy:
-        The message names the cause. If coins are missing, send coins to the address in the message.
+        The error message names the cause. If coins are missing, send coins to the address in the error message.
     """
 
 
@@ -596,7 +617,8 @@ class ChainUnavailable(ChainFailed):
     """The endpoint of an EVM chain did not answer, or a transaction was not confirmed in time and may still run.
 
     Remedy:
-        Check the URL and the chain's node, and repeat the call. The same `Chain` sends the same signed bytes again.
+        Check the URL and the chain's node, and repeat the call. If you use the same `Chain` object, it resends the
+        transaction that it has already signed, so the transaction runs at most once.
     """
 
     retryable = True
@@ -604,10 +626,11 @@ class ChainUnavailable(ChainFailed):
 
 
 class ContentFailed(AgentBusError):
-    """Content could not be read, stored or transferred.
+    """Data in the content store could not be read, stored or transferred.
 
     Remedy:
-        The message names the cause. Data that was already transferred is kept, so another attempt resumes from there.
+        The error message names the cause. Data that was already transferred is kept, so another attempt resumes from
+        there.
     """
 
     code: ClassVar[int] = 500
@@ -625,7 +648,8 @@ class ContentNotFound(ContentFailed):
 
 
 class ContentInvalid(ContentFailed):
-    """An address, a block, a folder or a CAR file is malformed or failed verification.
+    """A content address, a block of content, a folder or a CAR file (an IPFS archive) is malformed or failed
+    verification.
 
     Remedy:
         Get the file or the address again from its source. None of the invalid data was stored.
@@ -635,7 +659,7 @@ class ContentInvalid(ContentFailed):
 
 
 class ContentStoreFull(ContentFailed):
-    """The content store is full of pinned content. Nothing was added.
+    """The content store is full of pinned content, which it may not evict. Nothing was added.
 
     Remedy:
         Unpin content with `agentbus content unpin`, or raise `AGENTBUS_CONTENT_LIMIT`.
@@ -648,7 +672,7 @@ class ModelFailed(AgentBusError):
     """A language model gave no answer, or an incomplete answer. Chunks that arrived before the error were delivered.
 
     Remedy:
-        The message names the cause. See the subclass for what to do.
+        The error message names the cause. For the remedy, see the specific subclass, such as `ModelUnavailable`.
     """
 
     code = 502
@@ -671,7 +695,7 @@ class ModelRefused(ModelFailed):
     """The model's server rejected the API key, the model name, the conversation or a tool.
 
     Remedy:
-        The message contains the server's reason. The same request will be rejected again.
+        The error message contains the server's reason. The same request will be rejected again.
     """
 
     code = 400
@@ -707,11 +731,11 @@ class AnswerFiltered(ModelFailed):
 
 
 class NotRecorded(ModelFailed):
-    """A replay received a request that is not in its recording.
+    """Recorded calls to a language model are being replayed, and the recording does not contain this request.
 
     Remedy:
-        The message shows the first difference from the most similar recorded request. Correct the request, or record
-        the conversation again.
+        The error message shows the first difference from the most similar recorded request. Correct the request, or
+        record the conversation again.
     """
 
     code = 404

@@ -40,20 +40,22 @@ __all__ = [
 ]
 
 FAILED = "failed"
-"""A node that membership has declared failed, because it does not respond."""
+"""A node that the membership service has declared failed, because it does not respond."""
 LYING = "lying"
 """An agent whose replies differ from the replies of other agents for the same work."""
 SLOW = "slow"
-"""An agent that is much slower than the other agents of its fleet."""
+"""An agent that is much slower than the other agents in the fleet (all nodes that take part in detection)."""
 ERRING = "erring"
 """An agent whose handlers fail much more often than the handlers of other agents."""
 OVERLOADED = "overloaded"
 """An agent whose mailboxes are filling up."""
 LEFT_OUT = "left-out"
-"""A learner whose updates a federation rejects or cannot use, round after round."""
+"""An agent in federated learning whose model updates are rejected or unusable, round after round."""
 SILENT = "silent"
 """An agent that sends nothing although its node is alive."""
 FALSE_ACCUSER = "false-accuser"
-"""An agent whose accusations no other agent could reproduce."""
+"""An agent that accused others of faults that no other agent could reproduce."""
 MISBEHAVING = "misbehaving"
-"""A node whose messages are ignored, because it floods, signs invalid messages, or fails jobs that it accepted."""
+"""A node whose messages are ignored, because it sends too many messages, signs invalid messages, or fails jobs that it
+accepted.
+"""

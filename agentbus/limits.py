@@ -28,12 +28,12 @@ Principal = Hashable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rate:
-    """The rate limit of one sender at one behavior.
+    """A limit on how fast one sender may send messages to one behavior.
 
     Attributes:
         per_s: The sustained rate in messages per second.
-        burst: The number of messages that may arrive at once. Without fair mailboxes, other senders may have to wait
-            behind this many messages of one sender.
+        burst: The number of messages that may arrive at once. Unless the node has `Limits` with ``fair=True``, other
+            senders may have to wait behind this many messages from one sender.
     """
 
     per_s: float
@@ -48,14 +48,18 @@ class Rate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """The per-sender limits of a node's live behaviors. Durable events need no limits, because the node pulls them.
+    """The limits that a node's behaviors apply to each sender.
+
+    The limits do not apply to durable events, because the node fetches those events at its own pace.
 
     Attributes:
         per_sender: The rate limit for behaviors that do not set their own with ``@rpc(..., rate=...)``, or None for no
             limit.
-        fair: Whether mailboxes serve senders round-robin. A sender then waits only behind its own messages, and a full
-            mailbox drops that sender's messages.
-        senders: The number of most recent senders that each behavior tracks.
+        fair: Whether each behavior's mailbox serves the senders in turn (round-robin). A message then queues only
+            behind messages from the same sender. When the mailbox is full, it drops messages from the sender that has
+            the most messages waiting.
+        senders: How many senders each behavior tracks for its rate limit. If there are more senders, the behavior
+            tracks the most recent ones.
     """
 
     per_sender: Rate | None = None

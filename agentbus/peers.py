@@ -12,11 +12,11 @@ __all__ = ["Electorate", "Peer", "PeerId", "PeerProvider", "PeerView", "Standing
 
 @dataclass(frozen=True, slots=True, order=True)
 class PeerId:
-    """An agent in one lifetime of its node.
+    """Identifies an agent during one run of its node, from the node's start to its stop.
 
     Attributes:
         name: The name of the agent.
-        epoch: The start time of the agent's node, which increases with each start.
+        epoch: The start time of the agent's node. Each new run of the node has a higher epoch.
     """
 
     name: str
@@ -35,7 +35,8 @@ class Peer:
         node: The name of the agent's node.
         answers: The full names of the request types that the agent handles.
         tags: Metadata that the agent publishes about itself.
-        site: The site of the agent's node, as `Membership` reports it. It is empty in a realm without sites.
+        site: The site of the agent's node, as the `Membership` agent reports it. A site is a location that runs its own
+            nats-server. The value is empty in a realm without sites.
     """
 
     id: PeerId
@@ -59,23 +60,35 @@ class PeerView(Protocol):
 
 @runtime_checkable
 class PeerProvider(Protocol):
-    """An agent that tracks the live agents of other nodes. The node that hosts it uses its view."""
+    """An agent that tracks which agents are alive on other nodes.
+
+    A node that hosts such an agent uses the agent's `PeerView` as `Node.peers`.
+    """
 
     def peer_view(self, local: PeerView) -> PeerView:
-        """Return a view of all live agents, given the view of the `local` agents. Called when the agent is built."""
+        """Return a view of all live agents. `local` is a view of only this node's agents.
+
+        The node calls this method when it sets up the agent.
+        """
         ...
 
 
 class Electorate(Protocol):
-    """The voters of a realm. Each enrolled identity has one vote, however many names and agents it has."""
+    """The identities that may vote in a realm, for example on whether an agent is faulty.
+
+    Each identity that is enrolled in the realm has one vote, no matter how many names and agents it has.
+    """
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Whether the node has a vote. If `key` is given, the vote must also belong to that key."""
+        """Return whether the named node may vote.
+
+        If you pass a public key as `key`, the result is true only if the node's vote belongs to that key.
+        """
         ...
 
 
 class Standing(Enum):
-    """The level of trust in an agent during one lifetime of its node."""
+    """How much an agent is trusted. A standing applies to one run of the agent's node."""
 
     TRUSTED = "trusted"
     PROBATION = "probation"
@@ -83,7 +96,7 @@ class Standing(Enum):
 
 
 class StandingView(Protocol):
-    """The level of trust that this node has in other agents."""
+    """Reports how much this node trusts other agents."""
 
     def standing(self, peer: PeerId) -> Standing:
         """Return the standing of an agent. An unknown agent is `TRUSTED`."""

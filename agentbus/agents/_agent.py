@@ -31,11 +31,12 @@ class Agent:
         behaviors: the behaviors of the class, collected from its decorators.
         supervision: what happens when a behavior fails. Override it in your class.
         version: the semantic version, shown by `agentbus ps` and by service discovery.
-        work_limit: how many functions of `Context.work` may run at once. Further calls wait.
-        description: the text shown beside the version. The default is the first line of the class's docstring.
+        work_limit: how many calls of `Context.work` may run at once. Further calls wait.
+        description: a short description of the agent, which is shown together with the version. The default is the
+            first line of the class's docstring.
         named_after_node: whether the default name of the agent is the node's name instead of the class's name.
-        __agentbus_singleton__: the reason why the agent must exist only once. If it is not empty, ``agentbus run
-            --workers`` refuses the agent and shows the reason.
+        __agentbus_singleton__: for an agent that must exist only once, a string that explains why. If the string is not
+            empty, ``agentbus run --workers`` refuses to start the agent, and shows the string.
     """
 
     behaviors: ClassVar[Behaviors] = Behaviors()
@@ -64,7 +65,9 @@ class Agent:
             cls.description = (cls.__doc__ or "").strip().partition("\n")[0]
 
     def policy(self, name: str) -> PolicyState:
-        """Returns the state of the bidding policy of the method `name`. You can change its weight while the agent runs.
+        """Returns the settings and the bid history of the bidding method that is called `name`.
+
+        You can change the `weight` of the returned object while the agent runs.
 
         Raises:
             AgentNotFound: no method of that name has a policy.

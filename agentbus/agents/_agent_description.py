@@ -25,11 +25,13 @@ class BehaviorDescription:
     Attributes:
         name: the name of the method.
         doc: its docstring, or an empty string.
-        request, reply: the message classes, which are built from the agent's own descriptors. You can use them with
-            `request` and `stream`, but they are not the classes that your program has imported.
+        request, reply: a message class that is built from the protobuf descriptors that the agent sent. You can use the
+            class with the methods `request` and `stream`, but it is not the same class object that your program has
+            imported.
         parts: whether the reply is streamed.
-        joins: whether `request` can get a streamed reply as one message.
-        durable: whether each request starts a durable turn.
+        joins: whether the behavior can combine the chunks of its reply into one message, for callers that use `request`
+            instead of `stream`.
+        durable: whether each request starts a durable turn (see the `durable` argument of `rpc`).
         approval: the name of the approval that a request may need, or an empty string.
     """
 
@@ -51,9 +53,10 @@ class AgentDescription:
         name: the agent's name.
         doc: its `Agent.description`.
         version: its `Agent.version`.
-        behaviors: its own behaviors that answer requests.
-        inner: the behaviors that agentbus adds for tools and durable turns, and those whose name starts with ``_``.
-        files: the descriptors of all types that the agent handles.
+        behaviors: the agent's behaviors that answer requests, except for the behaviors in `inner`.
+        inner: the agent's internal behaviors. These are the behaviors that agentbus adds for tools and durable turns,
+            and any behavior whose name starts with ``_``.
+        files: the protobuf descriptors of all message types that the agent handles.
     """
 
     name: str
@@ -64,7 +67,7 @@ class AgentDescription:
     files: FileDescriptorSet = field(repr=False, hash=False)
 
     def behavior_for(self, request: type[Message]) -> BehaviorDescription | None:
-        """Returns the behavior that answers this type, which may be an inner one, or None."""
+        """Returns the behavior that handles this request type, or None. Searches both `behaviors` and `inner`."""
         wanted = full_name(request)
         return next((each for each in (*self.behaviors, *self.inner) if full_name(each.request) == wanted), None)
 

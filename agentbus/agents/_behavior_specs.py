@@ -40,7 +40,9 @@ MAILBOX_BYTES = 64 << 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backoff:
-    """The delay between attempts at a durable event: ``min(max_s, first_s * factor ** (attempt - 1))`` seconds.
+    """The delay between attempts to handle a durable event.
+
+    The delay is ``min(max_s, first_s * factor ** (attempt - 1))`` seconds.
 
     Attributes:
         first_s: the delay after the first attempt.
@@ -247,7 +249,11 @@ class Behaviors:
 
 
 class Endpoint(Generic[Q, R]):
-    """The request type and reply type of an `@rpc`, as in ``Greeter.greet``. Pass it to `request` or `gather`."""
+    """The request type and reply type of an `@rpc` method.
+
+    You get an `Endpoint` by accessing the method on its class, as in ``Greeter.greet``. Pass the endpoint to `request`
+    or `gather`.
+    """
 
     __slots__ = ("name", "reply", "request")
 

@@ -55,11 +55,11 @@ class Past(NamedTuple):
     """The outcome of one bid.
 
     Attributes:
-        cost: the cost of the job, including the queue.
+        cost: the agent's cost for the job, including the cost of waiting for the agent's unfinished jobs.
         bid: the amount of the bid.
         won: whether the agent won the job.
-        price: the price of the job.
-        second_price: whether the price was derived from the other bids.
+        price: the price at which the job was awarded.
+        second_price: whether the job was awarded in a second-price auction, where the other bids set the price.
     """
 
     cost: float
@@ -86,11 +86,14 @@ def truthful(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
 
 
 def adaptive(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-    """The default strategy. It bids the true cost in a second-price auction, and otherwise adds a learned markup.
+    """The default strategy. It bids the cost plus a markup that it learns from the outcomes of earlier bids.
 
-    The markup grows by 5% with each job that is won, and moves halfway towards the price with each job that is lost.
-    This is a minimal form of the zero-intelligence-plus rule (D. Cliff, HP Laboratories report HPL-97-91). The bid
-    exceeds the job's value only if the cost does.
+    Each time the agent wins a job, the markup grows by 5%. Each time the agent loses a job, the markup moves halfway
+    towards the markup that would have matched the job's price. This is a minimal form of the zero-intelligence-plus
+    rule (D. Cliff, HP Laboratories report HPL-97-91).
+
+    The bid is capped at the job's value (the most that the buyer pays), but is never lower than the cost. In a
+    second-price auction, the strategy adds no markup and bids the true cost.
     """
     if terms.second_price:
         return cost
@@ -288,14 +291,16 @@ def cooperative(
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
     """Marks a method that does jobs and bids their true cost: ``async def name(self, job, ctx) -> Result``.
 
-    Mark a second method with ``@name.cost``. It returns the cost of a job, or None if the agent cannot do the job. This
-    decorator is the same as `hybrid` with a weight of 0.
+    Mark a second method with ``@name.cost``, where ``name`` is the name of the first method. The second method returns
+    the cost of a job, or None if the agent cannot do the job. `cooperative` is the same as `hybrid` with ``weight=0``.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
-        shares: whether the agent uses its team's blackboard. By default it does if the weight is below 0.5.
-        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
+        shares: whether the agent may read and write the blackboard, a store of notes that its team shares. With None,
+            the agent has access if its weight (see `hybrid`) is below 0.5.
+        concurrency: as for `rpc`. An agent with this many unfinished jobs counts as busy. If a busy agent wins another
+            job, it may subcontract that job to another agent.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.
@@ -335,15 +340,20 @@ def competitive(
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
-    """Marks a method that does jobs and bids according to a strategy. This is `hybrid` with a weight of 1.
+    """Marks a method that does jobs and bids according to a strategy.
+
+    `competitive` is the same as `hybrid` with ``weight=1``.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
-        strategy: the bid as a function of the cost, the terms of the call and earlier results; see
-            `agentbus.policies.adaptive`.
-        shares: whether the agent uses its team's blackboard. By default it does if the weight is below 0.5.
-        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
+        strategy: a function that returns the amount to bid. It is called as ``strategy(cost, terms, history)``, with
+            the agent's cost for the job, the `Terms` on which the buyer offers the job, and the outcomes of the agent's
+            earlier bids. See `agentbus.policies.adaptive`.
+        shares: whether the agent may read and write the blackboard, a store of notes that its team shares. With None,
+            the agent has access if its weight (see `hybrid`) is below 0.5.
+        concurrency: as for `rpc`. An agent with this many unfinished jobs counts as busy. If a busy agent wins another
+            job, it may subcontract that job to another agent.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.
@@ -384,15 +394,18 @@ def hybrid(
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
-    """Marks a method that does jobs and bids between the true cost and the strategy's bid.
+    """Marks a method that does jobs, and bids a weighted average of the true cost and the bid of a strategy.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
-        weight: a number from 0 (bid the cost) to 1 (bid as the strategy does), or a function of the job.
-        strategy: computes the bid for a weight of 1, as for `competitive`.
-        shares: whether the agent uses its team's blackboard. Required if the weight is a function.
-        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
+        weight: how competitively the agent bids, from 0 to 1. With 0, the agent bids its cost. With 1, it bids the
+            amount that `strategy` returns. You can also pass a function that receives the job and returns the weight.
+        strategy: as for `competitive`. The function returns the amount that the agent would bid with a weight of 1.
+        shares: whether the agent may read and write the blackboard, a store of notes that its team shares. With None,
+            the agent has access if `weight` is below 0.5. If `weight` is a function, you must pass True or False.
+        concurrency: as for `rpc`. An agent with this many unfinished jobs counts as busy. If a busy agent wins another
+            job, it may subcontract that job to another agent.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.

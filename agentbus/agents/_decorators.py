@@ -84,28 +84,39 @@ def on(
     """Marks a method that receives events: ``async def name(self, message, ctx)``.
 
     Args:
-        kind: the protobuf type.
-        topic: a topic pattern. The default matches all topics and events without a topic. The tokens ``{node}`` and
-            ``{agent}`` stand for the names of the node and the agent.
-        queue: the name of a queue group: each event goes to one member.
-        durable: the name of a durable consumer. Behaviors with the same name share the stored events, which are
-            delivered in stream order and at least once. They receive only events published with ``durable=True``.
+        kind: the protobuf type of the events.
+        topic: a topic pattern. The default matches every event, with or without a topic. A topic consists of tokens
+            joined by dots. In a pattern, the tokens ``{node}`` and ``{agent}`` stand for the names of this node and
+            this agent.
+        queue: the name of a queue group. Behaviors in the same group divide the events, so each event goes to only one
+            of them.
+        durable: a name that makes the behavior durable. A durable behavior receives only events that were published
+            with ``durable=True``. The broker stores these events, and delivers them at least once, in the order in
+            which they were stored. Behaviors with the same `durable` name divide the events among themselves.
         concurrency: how many events are handled at once.
-        mailbox: how many events may wait. A durable behavior holds at most 256, including those being handled.
-        mailbox_bytes: the total size of the events that may wait. A larger event is accepted if the mailbox is empty.
-        overflow: what a full mailbox does with live events. ``"reject"`` drops the new event, and ``"drop_oldest"``
-            drops the oldest one. A fair mailbox drops from the sender with the most waiting events. Durable behaviors
-            always use ``"block"``, which stops fetching until there is room.
-        max_deliver: the number of attempts at a durable event, whatever their outcome, before it becomes a dead letter.
-            By default, an event gets five attempts that end in a defect. After an external failure, such as an
-            unavailable service, it is retried for a day.
-        ack_wait_s: seconds without a report from the handler's node after which a durable event goes to another member.
-        backoff: the delay between attempts at a durable event. By default it starts at 0.2 s and doubles up to ten
-            minutes, or up to 30 s if `max_deliver` is set.
-        middleware: wraps this handler.
+        mailbox: how many events may wait in the behavior's queue, which is called its mailbox. A durable behavior holds
+            at most 256 events, including the events that it is handling.
+        mailbox_bytes: the total size of the events that may wait. An event that exceeds this size on its own is still
+            accepted if the mailbox is empty.
+        overflow: what happens when an event arrives and the mailbox is full. ``"reject"`` drops the new event, and
+            ``"drop_oldest"`` drops the oldest event. If the node has `Limits` with ``fair=True``, only the sender that
+            has the most events waiting is affected, and that sender's newest or oldest event is dropped. None means
+            ``"reject"``, except for a durable behavior. A durable behavior always uses ``"block"``, which stops
+            fetching events until there is room.
+        max_deliver: the maximum number of attempts to handle a durable event. If the last attempt fails, the event is
+            set aside as a dead letter (see `Node.dead_letters`). If you pass a number, every attempt counts, whatever
+            its outcome. With None, the limit is five attempts, but an attempt does not count if it fails for an
+            external reason, such as an unavailable service. After such a failure, the event is retried for up to a day.
+            `OSError`, `TimeoutError` and retryable agentbus errors are treated as external failures.
+        ack_wait_s: how long the broker waits for a progress report on a durable event. The node sends these reports
+            automatically while it holds the event. If no report arrives for this many seconds, the broker delivers the
+            event to another behavior with the same `durable` name.
+        backoff: the delay between attempts to handle a durable event. By default, the delay starts at 0.2 s and doubles
+            up to ten minutes, or up to 30 s if `max_deliver` is set.
+        middleware: functions that wrap this handler, such as the ones in `agentbus.middleware`.
         rate: the rate limit for each sender. It overrides the node's `Limits.per_sender`.
-        unsigned: on a node with signed frames, ``"allow"`` also accepts unsigned messages, whose `Context.sender` is
-            empty.
+        unsigned: what to do with unsigned events on a node that verifies signatures. ``"refuse"`` rejects them, and
+            ``"allow"`` accepts them. `Context.sender` is empty for an unsigned event.
 
     Raises:
         DefinitionError: an argument or the method is invalid.
@@ -187,36 +198,45 @@ def rpc(
 ) -> Callable[[Answer[A, Q, R]], Rpc[Q, R]]:
     """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``.
 
-    If the method is a generator, its reply is streamed. Callers that use `stream` receive each chunk as soon as it is
-    yielded.
+    If the method is a generator, its reply is streamed, and each message that it yields is one chunk of the reply.
+    Callers that use `stream` receive each chunk as soon as it is yielded.
 
     Args:
         request: the protobuf type of the request.
         reply: the protobuf type of the reply, or of its chunks.
-        concurrency: how many requests are handled at once. The default is 1, or 64 for a generator or with `key`.
-        mailbox: how many requests may wait. Further requests fail with `Busy`.
+        concurrency: how many requests are handled at once. None means 64 if the method is a generator or `key` is set,
+            and 1 otherwise.
+        mailbox: how many requests may wait in the behavior's queue, which is called its mailbox. Further requests fail
+            with `Busy`.
         mailbox_bytes: the total size of the requests that may wait.
-        overflow: which request a full mailbox answers with `Busy`: the new one (``"reject"``) or the oldest one
-            (``"drop_oldest"``). A fair mailbox picks it from the sender with the most waiting requests.
-        middleware: wraps this handler.
+        overflow: what happens when a request arrives and the mailbox is full. With ``"reject"``, the new request fails
+            with `Busy`. With ``"drop_oldest"``, the oldest waiting request fails instead. If the node has `Limits` with
+            ``fair=True``, only the sender that has the most requests waiting is affected, and that sender's newest or
+            oldest request fails.
+        middleware: functions that wrap this handler, such as the ones in `agentbus.middleware`.
         rate: the rate limit for each sender. It overrides the node's `Limits.per_sender`.
-        unsigned: on a node with signed frames, ``"allow"`` also accepts unsigned requests, whose `Context.sender` is
-            empty.
-        approval: the name of an approval, such as ``"payments"``. Each request waits until an authorized person has
-            approved it. The node must host `agentbus.security.approvals.Approvals`. Use `two_of` to require two people.
-        when: returns whether a request needs the approval. By default all requests do. If the function raises, the
-            request needs the approval.
-        key: returns the key of a request, such as its session. Requests with the same key are handled one at a time in
-            arrival order. Requests with different keys run concurrently.
-        join: combines all chunks into one reply for callers that use `request`. Without it, those callers get an error.
-        durable: makes a generator a durable turn, which continues if the requester disconnects. If the process dies,
-            another process that hosts the agent runs the method again from the start (see `Context.step`). Pass a
-            function that returns the turn's id to make requests with the same id share one turn.
+        unsigned: what to do with unsigned requests on a node that verifies signatures. ``"refuse"`` rejects them, and
+            ``"allow"`` accepts them. `Context.sender` is empty for an unsigned request.
+        approval: makes each request wait until a person has approved it. The value is a name for this kind of approval,
+            such as ``"payments"``, and the person must be authorized for that name. The node must host
+            `agentbus.security.approvals.Approvals`. Use `two_of` to require two people.
+        when: a function that receives a request, and returns whether the request needs the approval. By default, all
+            requests need it. If the function raises, the request needs the approval.
+        key: a function that receives a request, and returns a key for it, such as a session id. Requests with the same
+            key are handled one at a time in arrival order. Requests with different keys run concurrently.
+        join: a function that combines all chunks of a streaming reply into one message, for callers that use `request`
+            instead of `stream`. Without `join`, those callers get an error.
+        durable: for a generator method, True makes each run of the method a durable turn. A durable turn continues if
+            the requester disconnects. If the process dies, another process that hosts the agent runs the method again
+            from the start (see `Context.step`). Instead of True, you can pass a function that receives the request and
+            returns an id for the turn. Requests with the same id then share one turn.
         key_scope: where `key` applies. With ``"realm"``, requests with the same key run one at a time across all nodes
-            that host the agent, which needs JetStream. With ``"node"``, each node orders only its own requests. The
-            default is the node, and a second node that hosts the agent then logs a warning.
-        unread_s: for a generator, the seconds after which the reply ends if the reader consumes nothing. None disables
-            the limit. Durable turns have no such limit.
+            that host the agent. This needs JetStream, the storage layer of nats-server. With ``"node"``, each node
+            orders only the requests that it receives. None works like ``"node"``, except that a warning is logged if a
+            second node starts hosting the agent.
+        unread_s: how long a streaming reply waits for a caller that has stopped reading. If the caller reads no chunk
+            for this many seconds, the reply ends with `DeadlineExceeded`. None disables the limit. Durable turns have
+            no such limit.
 
     Raises:
         DefinitionError: an argument or the method is invalid.
@@ -279,9 +299,10 @@ def every(period_s: float, *, jitter: float = 0.0, immediately: bool = False) ->
     """Marks a method that runs periodically: ``async def name(self, ctx)``.
 
     Args:
-        period_s: seconds between ticks. A slow tick delays the next one; ticks never pile up.
-        jitter: the fraction of the period, from 0 to 1, by which each tick is shifted at random.
-        immediately: whether the first tick runs at the start instead of one period later.
+        period_s: the seconds between two runs of the method. A slow run delays the next run, so runs never pile up.
+        jitter: how much the time of each run varies at random, as a fraction of the period from 0 to 1. For example,
+            0.2 makes each run early or late by up to a tenth of the period.
+        immediately: whether the method first runs when the agent starts, instead of one period later.
 
     Raises:
         DefinitionError: an argument or the method is invalid.
@@ -320,14 +341,16 @@ def on_stop(function: Tick[A]) -> Tick[A]:
 
 @written("@lifespan without brackets")
 def lifespan(function: S) -> S:
-    """Marks a method that lasts as long as the agent. It has two forms.
+    """Marks a method that runs for as long as the agent does. The method can have one of two forms.
 
-    With one `yield`, ``async def name(self, ctx) -> AsyncIterator[None]``, it manages a resource. The code before the
-    `yield` runs before `@on_start`, and the code after it runs after `@on_stop`. Both run in the same task, so a client
-    is closed in the task that opened it. Several lifespans end in reverse order.
+    A method with one `yield` manages a resource. Declare it as ``async def name(self, ctx) -> AsyncIterator[None]``.
+    The code before the `yield` runs before `@on_start`, and the code after the `yield` runs after `@on_stop`. Both
+    parts run in the same task, so a resource such as a client is closed in the task that opened it. If an agent has
+    several lifespans, the last one to start is the first one to end.
 
-    Without `yield`, ``async def name(self, ctx) -> None``, it is a background task, such as the agent's own loop or a
-    web server. It is cancelled when the agent stops. If it returns, the node stops.
+    A method without `yield` runs as a background task, such as the agent's main loop or a web server. Declare it as
+    ``async def name(self, ctx) -> None``. The task is cancelled when the agent stops. If the method returns, the node
+    stops.
 
     Raises:
         DefinitionError: the method is invalid.

@@ -73,18 +73,21 @@ class DelegationMixin(Sender):
         """Offers a job, awards it to the best bid, and returns the `Deal`: the result, the winners and the price.
 
         Args:
-            job: a message of a type for which agents have a bidding policy.
+            job: a message that describes the job. Agents bid for it if they have a `@cooperative`, `@competitive` or
+                `@hybrid` method for the message's type.
             result: the type of the result.
             award: the rule that chooses the winner. The default is `lowest_bid()`.
-            value: the most that the job is worth to the buyer, in the unit of the bidders' costs.
+            value: the most that the buyer (the caller of this method) will pay for the job, in the same unit as the
+                bidders' costs.
             team: the name of the team that the job is for.
-            deadline_s: the time limit for bidding and work together. The default is 5 s. It never exceeds the caller's
-                own deadline.
+            deadline_s: the time limit for bidding and work together. The default is 5 s. If the caller is itself
+                handling a request, the limit never exceeds that request's deadline.
             bid_window_s: the time limit for bidding, at most half of the deadline. Bidding ends earlier when all known
                 bidders have answered.
-            patience_s: how long a winner may be silent before the next best bidder also gets the job. The default is
-                half of the remaining time, and each message from the winner to the buyer restarts it. The first result
-                counts, and the other agent's work is cancelled.
+            patience_s: how long the buyer waits for a message from the winner before it also gives the job to the next
+                best bidder. Each message from the winner restarts this wait. The default is half of the time that
+                remains until the deadline. If both agents are working on the job, the first result counts, and the
+                slower agent's work is cancelled.
             budget: as for `publish`.
 
         Raises:

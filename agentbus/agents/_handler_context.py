@@ -31,16 +31,20 @@ R = TypeVar("R")
 class Delivery:
     """Delivery details of a durable event or a signed message.
 
+    A live message is a message that the broker does not store. A frame is the unit that is sent over the network, and
+    holds one or more messages.
+
     Attributes:
-        attempt: the number of this attempt. It is 1 for live messages. Above 1, a handler may have started the event
-            before.
-        last: whether a bug in the handler would turn the event into a dead letter.
+        attempt: the number of this attempt to handle the message. It is always 1 for live messages. If the number is
+            above 1, a handler may already have done part of the work for this event.
+        last: whether this is the last attempt that `max_deliver` allows. If so, a bug in the handler causes the event
+            to be set aside as a dead letter instead of being retried.
         sequence: the event's sequence number in its stream, or 0 for live messages.
-        number: the position of the frame, from 1, among the frames that the sender has sent to this subject since it
-            started. It is 0 if frames are not signed.
-        skipped: how many live frames directly before this one have not arrived. In a queue group, other members usually
-            received them.
-        late: whether a later live frame arrived before this one.
+        number: the number of the frame that carried this message. A sender numbers its frames separately for each
+            subject, and counts from 1 each time that it starts. The number is 0 if frames are not signed.
+        skipped: how many frames are missing directly before this frame. Only frames of live messages are counted. In a
+            queue group, the missing frames have usually gone to other members of the group.
+        late: whether this frame of live messages arrived out of order, after a frame that was sent later.
     """
 
     attempt: int
@@ -60,9 +64,14 @@ class DerivedTrace(str):
 class Context(Speaker):
     """Describes the message that a behavior is handling, and sends further messages. Every handler receives one.
 
-    A context belongs to one message, tick or start, and you may keep it for as long as the agent runs. Messages that
-    are sent through it count as caused by its message. They carry that message's cause, origin, budget, trace and
-    deadline.
+    A context belongs to one message, to one run of an `@every` method, or to one start of the agent. In the last two
+    cases, the context has no message. You may keep a context for as long as the agent runs.
+
+    Messages that you send through a context count as caused by the context's message. They record that message as their
+    `cause`, and inherit its origin, budget, trace and deadline. Messages that cause one another in this way form a
+    chain.
+
+    A plain NATS client is a program that sends messages to the broker without using agentbus.
     """
 
     __slots__ = ("_attempt", "_host", "_inbound", "_index", "_trace")
@@ -97,8 +106,9 @@ class Context(Speaker):
 
     @property
     def epoch(self) -> int:
-        """An identifier of this run of the node: its start time in milliseconds since 1970, followed by 20 random
-        bits.
+        """A number that identifies this run of the node.
+
+        It consists of the node's start time in milliseconds since 1970, followed by 20 random bits.
         """
         return self._host.epoch
 
@@ -109,20 +119,24 @@ class Context(Speaker):
 
     @property
     def sender(self) -> str:
-        """The sender's name. It is empty for a plain NATS client and outside a message, and is verified only if frames
-        are signed.
+        """The sender's name, which is verified only if messages are signed.
+
+        It is empty if the sender is a plain NATS client, or if the context has no message.
         """
         return self._inbound.frame.source if self._inbound else ""
 
     @property
     def sender_key(self) -> bytes:
-        """The 32-byte public key that signed the message. It is empty if frames are not signed."""
+        """The 32-byte public key that signed the message. It is empty if messages are not signed."""
         opened = self._inbound.opened if self._inbound else None
         return opened.key if opened is not None else b""
 
     @property
     def sender_epoch(self) -> int:
-        """The `epoch` of the sender's node. It is 0 for a plain NATS client and outside a message."""
+        """The `epoch` of the sender's node.
+
+        It is 0 if the sender is a plain NATS client, or if the context has no message.
+        """
         inbound = self._inbound
         return inbound.frame.epoch if inbound and inbound.frame.source else 0
 
@@ -130,8 +144,9 @@ class Context(Speaker):
     def message_id(self) -> str:
         """The id of the message, in the form ``sender:epoch:sequence``.
 
-        For a durable event from a plain NATS client, it is the ``Nats-Msg-Id`` header or else the stream sequence
-        number. It is empty for other messages from plain clients, and outside a message.
+        For a durable event from a plain NATS client, the id is the ``Nats-Msg-Id`` header. If that header is missing,
+        the id is the event's sequence number in the stream. The id is empty for other messages from plain NATS clients,
+        and if the context has no message.
         """
         inbound = self._inbound
         if inbound is None:
@@ -140,7 +155,7 @@ class Context(Speaker):
 
     @property
     def subject(self) -> str:
-        """The subject on which the message arrived. It is empty outside a message."""
+        """The NATS subject on which the message arrived. It is empty if the context has no message."""
         return self._inbound.subject if self._inbound else ""
 
     @property
@@ -157,9 +172,9 @@ class Context(Speaker):
     def trace(self) -> str:
         """The W3C traceparent of the message.
 
-        If the message carried none, it is derived from the ids of this message and the first message of its chain. It
-        is empty outside a message, and for live messages from plain NATS clients that sent none. `with_trace` replaces
-        it.
+        If the message carried no traceparent, the value is derived from two ids: the id of this message and the id of
+        the first message in its chain. The value is empty if the context has no message. It is also empty if a plain
+        NATS client sent a live (not durable) message without a traceparent. Use `with_trace` to replace the value.
         """
         inbound = self._inbound
         if inbound is None or self._trace:
@@ -174,17 +189,20 @@ class Context(Speaker):
 
     @property
     def origin(self) -> str:
-        """The sender of the first message in this chain. It is empty for a plain NATS client and outside a message.
+        """The sender of the first message in this chain.
 
-        The value is not verified. If frames are signed, you know only that `sender` has claimed it.
+        The value is empty if that sender is a plain NATS client, or if the context has no message. The value is not
+        verified. Even if messages are signed, you know only that `sender` claims this origin.
         """
         inbound = self._inbound
         return sender_of(inbound.caused(self._index).first) if inbound is not None else ""
 
     @property
     def budget(self) -> str:
-        """The name of the budget that pays for this message and for messages sent through this context, or an empty
-        string.
+        """The name of this message's budget, or an empty string.
+
+        A budget is a spending limit for calls to language models. Messages that you send through this context use the
+        same budget.
         """
         payment = self._inbound.frame.cause(self._index).budget if self._inbound else None
         return "" if payment is None else payment.name
@@ -206,8 +224,9 @@ class Context(Speaker):
 
     @property
     def delivery(self) -> Delivery | None:
-        """The delivery details of a durable event or a signed message. It is None for other messages and outside a
-        message.
+        """The delivery details of a durable event or a signed message.
+
+        The value is None for other messages, and if the context has no message.
         """
         inbound = self._inbound
         if inbound is None or (inbound.job is None and inbound.opened is None):
@@ -256,8 +275,9 @@ class Context(Speaker):
 
     @property
     def electorate(self) -> Electorate | None:
-        """The identities that may vote in the realm. It is None on a node without an identity, where votes are counted
-        by name.
+        """The identities that may vote in the realm, for example on whether an agent is faulty.
+
+        The value is None if this node has no identity. Votes are then counted by node name.
         """
         return self._host.electorate
 
@@ -283,12 +303,17 @@ class Context(Speaker):
     def session(
         self, name: str, *, limit: int | None = None, overflow: upward.Overflow = "summarize"
     ) -> AbstractAsyncContextManager[upward.Session]:
-        """Opens or continues a conversation of this agent. See `agentbus.conversations.session`."""
+        """Opens or continues one of this agent's stored conversations with a language model.
+
+        See `agentbus.conversations.session`.
+        """
         return upward.session(self, name, limit=limit, overflow=overflow)
 
     def tools(self, wanted: str = "") -> Sequence[upward.ToolQuery]:
-        """Selects the tools of other agents by name, tag or description, for ``Model.talk(tools=[...])``. The search is
-        repeated in each turn.
+        """Selects tools of other agents for a language model to call. Pass the result to ``Model.talk(tools=[...])``.
+
+        `wanted` contains the words to search for in the names, tags and descriptions of the tools. The search is
+        repeated at the start of each turn of the conversation.
         """
         return upward.wanted(self, wanted)
 
@@ -314,21 +339,24 @@ class Context(Speaker):
 
         An agent runs at most `work_limit` such functions at once (one by default), and further calls wait. If the
         handler is cancelled, a function in a thread runs to its end and its result is dropped. A function in a process
-        is interrupted, and its `finally` blocks get one second. Until the function has ended, it holds the `key` of the
-        handler's request, and a stop waits for it before closing the agent's resources.
+        is interrupted, and its `finally` blocks get one second.
+
+        If the handler uses ``@rpc(key=...)``, other requests with the same key wait until the function has ended. An
+        agent that is stopping also waits for the function before it closes its resources.
 
         Args:
-            function: the function to run. The values of a generator function are returned as a list.
-            args: its positional arguments. Use `functools.partial` for keyword arguments.
+            function: the function to run. For a generator function, `work` returns a list of the yielded values.
+            args: the function's positional arguments. Use `functools.partial` for keyword arguments.
             process: run the function in a process instead of a thread, so that it can use another CPU core. The
                 function must be defined at module level, and its arguments and result must be picklable.
-            takes_s: the duration of the call in a simulation, in virtual seconds.
+            takes_s: how many seconds of virtual time the call takes in a simulation (see `agentbus.testing`).
 
         Returns:
             The function's result.
 
         Raises:
-            Busy: `work_limit` functions were still running at the request's deadline.
+            Busy: the function could not start before the request's deadline, because the agent was already running as
+                many functions as `work_limit` allows.
             TypeError: the function is async, or can't be sent to a process.
             ChildProcessError: the process ended before the function did, for example because it ran out of memory.
             RuntimeError: the function called `sys.exit`.
@@ -338,16 +366,17 @@ class Context(Speaker):
         return await self._host.work(function, args, process, takes_s, self.deadline_s, owner)
 
     async def step(self, name: str, function: Callable[..., Awaitable[R] | R], *args: Any) -> R:
-        """Runs a function once in a durable turn (see `rpc`), and stores its result.
+        """Runs a function once in a durable turn, and stores its result.
 
-        If another process resumes the turn, it gets the stored result and does not call the function again. The
+        A durable turn is one run of an ``@rpc(..., durable=True)`` method. If the process dies, another process runs
+        the method again. In that process, `step` returns the stored result and does not call the function again. The
         function is called again only if the process died before the result was stored. Outside a durable turn, this
         method just calls the function.
 
         Args:
             name: the name of the step. Steps with the same name are distinguished by their order.
             function: a regular or async function.
-            args: its arguments.
+            args: the function's arguments.
 
         Returns:
             The function's result, which may be None, a number, a string, bytes, a protobuf message, or lists and
@@ -362,7 +391,10 @@ class Context(Speaker):
 
     @property
     def working(self) -> int:
-        """The number of `work` functions that this agent is running, including those whose caller was cancelled."""
+        """The number of functions that this agent is running through `work`.
+
+        A function that is still running counts even if its caller was cancelled.
+        """
         return self._host.working
 
     # -- sending -------------------------------------------------------------------------------------------------------
@@ -380,14 +412,16 @@ class Context(Speaker):
         return traced
 
     def speaking_as(self, name: str) -> Context:
-        """Returns a context that sends under another name, for example for the client of a gateway.
+        """Returns a context that sends messages under another name.
 
-        Each of its messages starts a chain, so receivers see the name as `sender` and `origin`. No agent of that name
-        is hosted, and only replies reach it. Keep the context for further messages.
+        For example, a gateway uses this method to send messages under the name of an outside client. Each message from
+        the returned context starts a new chain, so receivers see `name` as both `sender` and `origin`. The node does
+        not host an agent with that name, so the only messages that reach the name are replies. Reuse the returned
+        context for further messages under the same name.
 
         Raises:
             SubjectError: the name is invalid.
-            Unauthorized: the node has an identity that does not include the name.
+            Unauthorized: the node's identity does not permit the node to use this name.
         """
         port = self._host.port.named(name)
         if port.bus.guard is not None:

@@ -85,8 +85,8 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
 
     Args:
         attempts: the total number of calls, at least 1.
-        first_s: the upper limit of the first delay in seconds. The limit grows by `factor` with each attempt, up to
-            `max_s`.
+        first_s: the upper limit of the first delay in seconds. Each delay is a random time up to the current limit.
+            After each attempt, the limit is multiplied by `factor`, until it reaches `max_s`.
     """
     if attempts < 1:
         raise ConfigurationError(f"retry: attempts={attempts}: use at least 1")
@@ -111,8 +111,9 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
 
 
 def limit(rate: float, *, burst: int = 1) -> Middleware:
-    """Limits a behavior to `rate` messages per second with a token bucket of size `burst`. Other messages fail with
-    `Busy`.
+    """Limits a behavior to `rate` messages per second, using a token bucket of size `burst`.
+
+    Messages that exceed the limit fail with `Busy`.
     """
     _positive("limit", rate)
     if burst < 1:
@@ -140,8 +141,9 @@ def limit(rate: float, *, burst: int = 1) -> Middleware:
 def dedupe(remember: int = 4096) -> Middleware:
     """Handles each message only once, by remembering the last `remember` message ids.
 
-    A duplicate event is dropped, and a duplicate request gets the first reply. A message whose handler failed can be
-    handled again. Live messages from plain NATS clients have no id and are always handled.
+    A duplicate event is dropped, and a duplicate request gets the same reply as the original request. A message whose
+    handler failed can be handled again. Messages from clients that do not use agentbus have no id, unless they are
+    durable events. A message without an id is always handled.
     """
     if remember < 1:
         raise ConfigurationError(f"dedupe: remember={remember}: use at least 1")
@@ -178,7 +180,10 @@ def dedupe(remember: int = 4096) -> Middleware:
 
 
 def trace() -> Middleware:
-    """Logs each message with its outcome and duration at level debug, and failures at level warning."""
+    """Logs the outcome and the duration of each handler call.
+
+    A successful call is logged at the level ``debug``, and a failed call at the level ``warning``.
+    """
 
     def wrap(handler: Handler) -> Handler:
         async def traced(message: Message, ctx: Context) -> Message | None:

@@ -147,20 +147,24 @@ class PublishMixin(Sender):
 
         Args:
             message: any protobuf message.
-            topic: tokens joined by dots. Subscribers select topics by pattern.
-            durable: store the event in the realm's stream. The call returns the event's position as soon as it is
-                stored.
-            spread: send the event in its own frame, so that the members of a queue group share a burst.
-            plain: send plain protobuf, for clients that do not use agentbus. Requires `subject`.
-            subject: any NATS subject. Requires `plain`.
-            timeout_s: the longest wait for the stream or for a congested connection. The default is 5 s.
-            budget: the name of the budget that pays for the work that the event causes. The default is the budget of
-                the message being handled.
+            topic: a label that consists of tokens joined by dots, such as ``kitchen.window``. Subscribers select topics
+                by pattern.
+            durable: store the event in the realm's stream, which is an ordered log on the broker. The call returns as
+                soon as the event is stored, and its result is the event's position in the stream.
+            spread: send the event on its own, instead of in a batch with other events. In a queue group, a whole batch
+                goes to one node. Use `spread` to divide a burst of events among the members of the group.
+            plain: send only the protobuf bytes, for clients that do not use agentbus. Requires `subject`.
+            subject: the NATS subject to publish on, which can be any subject. Requires `plain`.
+            timeout_s: how long to wait for the stream to acknowledge a durable event, or for a congested connection to
+                accept more data. The default is 5 s.
+            budget: the name of a budget, which is a spending limit for calls to language models. The model calls that
+                the event causes are charged to this budget. The default is the budget of the message being handled.
 
         Raises:
             NotConnected: the node is not connected. Nothing was buffered.
             StorageFailed: the stream did not acknowledge in time (durable only).
-            StorageFull: there is no room for the content of a durable event that exceeds the broker's size limit.
+            StorageFull: a durable event exceeds the broker's message size limit, so its content must be stored
+                separately, and there is no room for that content.
             PayloadTooLarge: the message has more than 64 MiB.
             ContentFailed: a message that exceeds the broker's size limit could not be stored for its receivers.
             HopLimitExceeded: the chain of messages that led here is too long.
@@ -216,8 +220,8 @@ class PublishMixin(Sender):
     async def send(self, message: Message, *, to: str, budget: str = "") -> None:
         """Sends an event to one agent by name, at most once and without a reply.
 
-        The agent's `@on` behavior for the type receives the event, regardless of its topic pattern. The call waits
-        while the receiver has a large backlog.
+        The event goes to the agent's `@on` behavior for this message type, regardless of the behavior's topic pattern.
+        The call waits while the receiver has a large backlog.
 
         Args:
             message: any protobuf message.

@@ -79,17 +79,19 @@ class RequestMixin(Sender):
         the agent's handler is cancelled too.
 
         Args:
-            what: the request, or the `@rpc` method of the agent's class.
-            reply: the type of the reply, or the request if `what` is a method.
-            to: the agent's name, or None for any agent that answers the type.
+            what: the request message in the first form of the call. In the second form, the `@rpc` method of the
+                agent's class.
+            reply: the type of the reply in the first form of the call. In the second form, the request message.
+            to: the agent's name, or None for any agent that handles this type of request.
             timeout_s: the longest wait. By default, a request may wait in the agent's queue for 5 minutes, and the
-                handler then has 5 s. The wait never exceeds the caller's own deadline.
-            plain: send plain protobuf, for services that do not use agentbus. Requires `to` or `subject`.
-            subject: any NATS subject. Requires `plain`.
+                handler then has 5 s. If the caller is itself handling a request, the wait never exceeds that request's
+                deadline.
+            plain: send only the protobuf bytes, for services that do not use agentbus. Requires `to` or `subject`.
+            subject: the NATS subject to send the request to, which can be any subject. Requires `plain`.
             budget: as for `publish`.
 
         Raises:
-            NoResponders: no agent has that name, or no agent answers the type.
+            NoResponders: no agent has that name, or no agent handles this type of request.
             DeadlineExceeded: no reply arrived in time. The work may have been done.
             Busy, Refused, HandlerFailed, SchemaMismatch: the agent replied with this error.
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
@@ -157,29 +159,32 @@ class RequestMixin(Sender):
         at_most: int | None = None,
         budget: str = "",
     ) -> Replies[Any]:
-        """Sends a request to the named agents, or to all agents that answer its type, and collects the replies.
+        """Sends a request to the named agents, or to all agents that handle its type, and collects the replies.
 
-        The call ends when `at_most` agents have replied, or half a second after replies and errors together reach that
-        number. It also ends when every named agent has replied or failed, and after `timeout_s`. If the caller is
-        cancelled, the agents' handlers are cancelled too.
+        The call ends as soon as `at_most` agents have replied, every agent in `to` has replied or failed, or
+        `timeout_s` has passed. An error does not count as a reply. However, once the number of replies plus errors
+        reaches `at_most`, the call waits only another half second. If the caller is cancelled, the agents' handlers are
+        cancelled too.
 
         Args:
             what: as for `request`.
             reply: as for `request`.
-            to: the names of the agents, or None for all agents that answer the type.
-            timeout_s: how long replies are collected. The default is 5 s, plus another 5 s for agents whose handler has
-                started by then.
-            at_least: the smallest number of replies that is not an error.
-            at_most: the number of answers after which the call returns. Other agents finish their work.
+            to: the names of the agents, or None for all agents that handle this type of request.
+            timeout_s: how long replies are collected. By default, the call waits 5 s. If an agent's handler has started
+                by then, the call waits up to 5 s longer for that agent.
+            at_least: the minimum number of replies. With fewer replies, the call raises `TooFewReplies`.
+            at_most: the number of replies after which the call returns. The agents that have not replied yet are not
+                cancelled, and finish their work.
             budget: as for `publish`.
 
         Returns:
-            The answers in the order of their arrival. Agents that answered with an error are in ``.failures``.
+            The replies in the order of their arrival. Agents that answered with an error are listed in the `failures`
+            attribute of the result.
 
         Raises:
             TooFewReplies: fewer than `at_least` agents replied. The error contains the replies that arrived.
             SchemaMismatch: all agents stream their replies. Use `stream_all`.
-            DeadlineExceeded: the caller's own deadline has passed.
+            DeadlineExceeded: the caller is itself handling a request, and that request's deadline has passed.
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
         """
         message, kind = pair_of(what, reply, "gather")
@@ -233,16 +238,18 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
     def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
         """Reads the reply of a durable turn, starting at any chunk.
 
-        Use it as ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the
-        block does not end the turn.
+        A durable turn is one run of an ``@rpc(..., durable=True)`` method. Read its reply with
+        ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the block does not
+        end the turn.
 
         Args:
-            turn: the id of the answer.
+            turn: the id of the turn, which is the `id` of the `Answer` that `stream` returned.
             reply: the type of the chunks.
             after: the number of chunks to skip.
 
         Raises:
-            TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
+            TurnNotFound: the turn has not started, or ended more than an hour ago. This error is raised when you read
+                the reply, not when you call `follow`.
         """
         return upward.follow(self._port(), turn, reply, after)
 
@@ -250,11 +257,11 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
 
         Args:
-            turn: the id of the answer.
+            turn: the id of the turn, which is the `id` of the `Answer` that `stream` returned.
 
         Raises:
             TurnNotFound: the turn has not started, or ended more than an hour ago.
-            NoResponders: no node hosts its agent now.
+            NoResponders: no node currently hosts the agent that runs the turn.
         """
         await upward.cancel(self, self._port(), turn)
 
@@ -262,11 +269,11 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         """Returns the status of a durable turn and its chunks so far, without waiting for the turn.
 
         Args:
-            turn: the id of the answer.
+            turn: the id of the turn, which is the `id` of the `Answer` that `stream` returned.
             reply: the type of the chunks.
 
         Raises:
-            TurnNotFound: the turn was not requested, or ended more than an hour ago.
+            TurnNotFound: no request was made for this turn, or the turn ended more than an hour ago.
         """
         return await upward.turn_state(self._port(), turn, reply)
 

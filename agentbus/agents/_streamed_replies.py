@@ -215,13 +215,14 @@ class Answer(_ReplyStream[R]):
     """The streaming reply of one agent, returned by `stream`. Read it with ``async for part in answer``.
 
     Attributes:
-        id: the request's id, for ``agentbus why``.
+        id: the request's id. Pass it to the command ``agentbus why`` to trace the request.
     """
 
     @property
     def deal(self) -> Deal[R] | None:
-        """The winner and price of a job that was sent with ``award=``, or else None. Its `result` is the first
-        chunk.
+        """The winner and the price of the job if `stream` was called with ``award=``, and None otherwise.
+
+        The `result` of the deal is the first chunk of the reply.
         """
         return self._deal
 
@@ -250,7 +251,7 @@ class Answers(_ReplyStream[R]):
     answers``.
 
     Attributes:
-        id: the request's id, for ``agentbus why``.
+        id: the request's id. Pass it to the command ``agentbus why`` to trace the request.
     """
 
     _written = "async with node.stream_all(...) as answers:"
@@ -261,7 +262,7 @@ class Answers(_ReplyStream[R]):
 
     @property
     def failures(self) -> Mapping[str, AgentBusError]:
-        """The errors that ended replies, by agent name."""
+        """The error of each agent whose reply has failed, by the agent's name."""
         return self._failures
 
     async def __anext__(self) -> tuple[str, R]:

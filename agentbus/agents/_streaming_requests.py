@@ -68,8 +68,8 @@ class StreamMixin(DelegationMixin):
         """Requests a streaming reply from one agent.
 
         Use it as ``async with node.stream(...) as answer: async for part in answer: ...``. Leaving the block cancels
-        the agent's work. A reply that is not streamed arrives as one chunk. The reply fails if the agent sends no
-        heartbeat for three seconds.
+        the agent's work. A reply that is not streamed arrives as one chunk. While the agent works, its node sends
+        heartbeats automatically. The reply fails if no heartbeat arrives for three seconds.
 
         Args:
             what: as for `request`.
@@ -78,9 +78,10 @@ class StreamMixin(DelegationMixin):
             idle_s: the longest wait for the next chunk. By default there is no limit.
             timeout_s: the time limit for the whole reply, including the time in the agent's queue. By default there is
                 no limit.
-            award: puts the request out to bid with this award rule, and streams the winner's result.
+            award: a rule that chooses among bids, such as `lowest_bid()`. If you pass a rule, the request is offered as
+                a job, as with `delegate`, and the winner's result is streamed.
             budget: as for `publish`.
-            terms: with `award`, the other arguments of `delegate`.
+            terms: further keyword arguments of `delegate`, such as `value`. They require `award`.
 
         Raises:
             ConfigurationError: the arguments conflict. Entering the block and reading the chunks can raise the errors
@@ -139,7 +140,8 @@ class StreamMixin(DelegationMixin):
             budget: as for `publish`.
 
         Returns:
-            The replies. Agents that have failed are listed in ``.failures``, and the others continue.
+            The replies. If an agent fails, it is listed in the `failures` attribute of the result, and the replies of
+            the other agents continue.
         """
         message, kind = pair_of(what, reply, "stream_all")
         limits = limits_of(idle_s, timeout_s)

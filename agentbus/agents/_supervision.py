@@ -48,14 +48,17 @@ class Supervision:
     """The policy for handling an agent's failures.
 
     Attributes:
-        max_restarts: the number of restarts allowed within `within_s`. After one more failure, `then` applies.
-        within_s: the length of that window, in seconds.
-        then: ``"stop"`` stops the agent, and ``"escalate"`` stops the node.
-        on_failure: ``"restart"`` restarts the agent. With ``"resume"``, only the failed message is affected.
-        backoff_s: the delay before the second restart within the window. The first restart is immediate, and each later
-            delay doubles.
-        max_backoff_s: the longest delay.
-        start_s: the time limit for all `@on_start` hooks together. Exceeding it is a failure.
+        max_restarts: the number of restarts that are allowed in any period of `within_s` seconds.
+        within_s: the length of the period in which restarts are counted, in seconds.
+        then: what happens if the agent fails again after `max_restarts` restarts. ``"stop"`` stops the agent, and
+            ``"escalate"`` stops the node.
+        on_failure: what happens when a behavior fails. ``"restart"`` restarts the agent. With ``"resume"``, the agent
+            keeps running, and only the failed message is affected.
+        backoff_s: the delay before the second restart within `within_s` seconds. The first restart is immediate. The
+            delay doubles with each restart after the second.
+        max_backoff_s: the longest delay before a restart.
+        start_s: the time limit for all `@on_start` hooks together. If the hooks take longer, the start counts as
+            failed.
     """
 
     max_restarts: int = 3

@@ -23,7 +23,7 @@ class Bid(NamedTuple):
     Attributes:
         bidder: The name of the agent.
         bid: The amount that the agent asks for, in the unit of the agents' costs. It is at least 0.
-        weight: The weight of the agent's policy, from 0 to 1.
+        weight: How competitively the agent bids, from 0 (cooperative) to 1 (competitive).
     """
 
     bidder: str
@@ -111,18 +111,23 @@ def lowest_bid() -> AwardRule:
 def second_price() -> AwardRule:
     """Award the job to the lowest bid, and pay the second-lowest bid (a Vickrey auction).
 
-    If there is only one bid, the price is the job's value, or the bid itself if the job has no value.
+    If there is only one bid, the price is the `value` that the buyer set for the job. If the buyer set no `value`, the
+    price is the bid itself.
     """
     return AwardRule(score=_cheapness, second_price=True)
 
 
 def best(score: Callable[[Bid], float]) -> AwardRule:
-    """Award the job to the bid with the highest score, and pay that bid. `score` may use a bidder's reputation."""
+    """Award the job to the bid with the highest score, and pay that bid.
+
+    `score` is a function that receives a `Bid` and returns a number. For example, it may take the bidder's reputation
+    into account.
+    """
     return AwardRule(score=score)
 
 
 def lowest_bids(count: int) -> AwardRule:
-    """Award the job to the `count` lowest bids, and pay each its own bid. All winners do the job."""
+    """Award the job to the `count` lowest bidders. Each winner does the job, and is paid its own bid."""
     winners = whole(count)
     if winners is None or winners < 1:
         raise ConfigurationError(f"lowest_bids({shown(count)}): use a whole number from 1")

@@ -20,13 +20,14 @@ class Contract(NamedTuple):
     """The award that an agent has won, available as ``ctx.contract``.
 
     Attributes:
-        job: The id of the job, for ``agentbus why``.
+        job: The id of the job. Pass it to the command ``agentbus why`` to trace the job.
         buyer: The name of the buyer.
-        terms: The terms of the call, such as the job's value and its team.
+        terms: The terms on which the buyer offered the job, such as the job's value and its team.
         bid: This agent's bid.
         cost: This agent's cost for the job.
         price: The price that the award rule set.
-        payment: The amount due to this agent, which depends on the weight of its policy.
+        payment: The amount due to this agent. It depends on the agent's weight (see `hybrid`), and ranges from `bid`
+            for a cooperative agent to `price` for a competitive agent.
     """
 
     job: str
@@ -83,7 +84,7 @@ class Winner(Generic[R]):
         by: The agent that did the job. This is the winner, unless the winner was busy and subcontracted the job.
         bid: The winner's bid.
         price: The price that the award rule set.
-        payment: The amount due to the winner. It depends on the price, the weight of the winner's policy, and what the
+        payment: The amount due to the winner. It depends on the price, the winner's weight (see `hybrid`), and what the
             winner saved by subcontracting.
         result: The result of the job.
     """
@@ -101,11 +102,12 @@ class Deal(Generic[R]):
     """The outcome of a completed job.
 
     Attributes:
-        job: The id of the job, for ``agentbus why``.
-        winners: The agents that did the job, best bid first. There is one, unless the award rule is `lowest_bids`.
-        bidders: The number of agents that replied to the call for proposals.
-        refusals: The reason of each agent that made no valid bid, by name.
-        failures: The error of each winner that failed before the job was done, by name.
+        job: The id of the job. Pass it to the command ``agentbus why`` to trace the job.
+        winners: The agents that did the job, best bid first. There is only one winner, unless the award rule is
+            `lowest_bids`.
+        bidders: The number of agents that replied when the job was offered, with either a bid or a refusal.
+        refusals: For each agent that made no valid bid, the reason why. The keys are agent names.
+        failures: The error of each winner that failed before the job was done. The keys are agent names.
     """
 
     job: str
@@ -116,5 +118,5 @@ class Deal(Generic[R]):
 
     @property
     def result(self) -> R:
-        """The result of the best winner."""
+        """The result from the winner with the best bid."""
         return self.winners[0].result

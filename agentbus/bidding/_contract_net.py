@@ -38,13 +38,14 @@ LONGEST = 80
 
 
 class Terms(NamedTuple):
-    """The terms of a call for proposals.
+    """The terms on which a buyer offers a job to the bidders.
 
     Attributes:
         value: The maximum that the buyer pays, or None for no limit.
         team: The team that the job is for. It may be empty.
-        second_price: Whether the price depends on the other bids.
-        again: Whether the call comes from a busy winner that subcontracts the job.
+        second_price: Whether the job is awarded in a second-price auction, where the other bids set the price.
+        again: Whether the job is being subcontracted. In that case, the offer comes from an agent that won the job but
+            is busy.
     """
 
     value: float | None = None

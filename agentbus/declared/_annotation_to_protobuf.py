@@ -78,11 +78,12 @@ def field(
     """Set the options of a field of a `Message`.
 
     Args:
-        default: The value of the unset field, which must be the zero value of its type. With a default, type checkers
-            do not require the field in the constructor.
+        default: The value that the field has when it is not set. It must be the zero value of the field's type, such as
+            0 or an empty string. With a default, type checkers do not require the field in the constructor.
         default_factory: The equivalent of `default` for a list or a map, as in ``field(default_factory=list)``.
-        number: The protobuf field number, which is otherwise derived from the name. Set it to rename a field, or to
-            read messages of an existing ``.proto`` file.
+        number: The protobuf field number, which by default is derived from the field's name. Set the number if you
+            rename a field and need to keep its old number, or if you need to read messages that an existing ``.proto``
+            file defines.
     """
     return FieldOptions(default, default_factory, number)
 
@@ -109,8 +110,8 @@ else:
         """The type of a timestamp field, as in ``at: Time``.
 
         The field accepts a `datetime`, a ``google.protobuf.Timestamp``, or a string with a time zone such as
-        ``"2026-01-31 12:00:00Z"``. It reads as a `Timestamp`, whose ``ToDatetime(UTC)`` returns a `datetime`. A
-        `datetime` without a time zone is UTC, as in protobuf.
+        ``"2026-01-31 12:00:00Z"``. Reading the field returns a `Timestamp`, which you can convert to a `datetime` with
+        ``ToDatetime(UTC)``. A `datetime` without a time zone is treated as UTC, as in protobuf.
         """
 
 

@@ -36,12 +36,12 @@ _VALUE = "google.protobuf.Value"
 def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> M:
     """Build a message from a dictionary, a pydantic model or a dataclass.
 
-    The dictionary may have the form of `to_dict` or protobuf's JSON form. A field that is missing or None stays unset.
-    String fields also take a `UUID`, a `Decimal` and a `date`. Time fields take a `datetime`, which is UTC if it has
-    no time zone, or a string with a time zone.
+    The dictionary may be in the format that `to_dict` returns, or in protobuf's JSON format. A field that is missing or
+    None stays unset. String fields also take a `UUID`, a `Decimal` and a `date`. Time fields take a `datetime`, or a
+    string with a time zone. A `datetime` without a time zone is treated as UTC.
 
     Args:
-        kind: the message class, declared or generated.
+        kind: the message class, either declared in Python or generated from a ``.proto`` file.
         value: the values of the fields.
         ignore_unknown: skip keys that the message has no field for, instead of raising an error.
 
@@ -193,10 +193,11 @@ def _json_value(value: Any, depth: int) -> Any:
 
 
 def to_dict(message: Message) -> dict[str, Any]:
-    """Return every field of a message under its Python name, including fields that have their zero value.
+    """Convert a message to a dictionary whose keys are the Python names of the fields.
 
-    Integers are `int`. An optional field, a nested message or a time that is not set is None. Times, bytes and enums
-    follow protobuf's JSON mapping: an RFC 3339 string, base64, and the name of the member.
+    Every field is included, even if it has its zero value. Integers are returned as `int`. Optional fields, nested
+    messages and times are None if they are not set. As in protobuf's JSON mapping, a time becomes an RFC 3339 string,
+    bytes become a base64 string, and an enum value becomes the name of its member.
 
     Raises:
         DefinitionError: the argument is not a message.

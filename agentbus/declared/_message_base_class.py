@@ -73,9 +73,9 @@ else:
                 room: str
                 celsius: float = 0.0
 
-        The class statement creates a protobuf class, ``climate.Reading`` here. Always give `package`. Without it, the
-        package is the name of the file, so moving the class renames the type. The first use of such a type over NATS
-        logs a warning.
+        The class statement creates a protobuf class, ``climate.Reading`` here. Always pass `package`. Without it, the
+        name of the Python file is used as the package, so moving the class to another file renames the type. A warning
+        is logged when a type without an explicit `package` is first used over NATS.
         """
 
 

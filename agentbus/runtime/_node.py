@@ -68,22 +68,27 @@ class Node(Speaker):
         realm: the namespace. Nodes in different realms do not receive each other's messages. The default is the
             identity's realm, or else ``default``.
         name: the node's name. The default comes from the identity, or else is random.
-        identity: an enrolled identity (`agentbus.security.Identity`). The node connects with it and renews it. It uses
-            the realm's own servers unless `url` is given.
+        identity: the node's secret key and its certificate for a realm (`agentbus.security.Identity`). The node
+            connects with this identity, and renews the certificate. Unless you pass `url`, the node connects to the
+            servers of the identity's realm.
         agents: the agents to host from the start: a sequence, or a mapping from name to agent.
         transport: a custom transport to use instead of `url`. The node connects and closes it.
-        durable: the limits of the realm's streams of durable events.
-        middleware: wraps every handler of the node, outside of the behavior's own middleware.
-        guard: signs and verifies frames (`agentbus.security.Guard`). An identity provides its own guard.
-        limits: the rate limit and the fair mailbox share of each sender. The default is no limits, or `Limits()` with a
-            guard.
-        peers: the view of the agents that are alive. By default it comes from a hosted `Membership`, or else lists only
-            this node's agents.
-        max_hops: the longest chain of messages that cause one another.
+        durable: the limits, such as size and age, of the streams in which the broker stores the realm's durable events.
+        middleware: functions that wrap every handler of the node. If a behavior has its own middleware, the node's
+            middleware is the outer layer.
+        guard: an object that signs the node's outgoing messages and verifies its incoming messages
+            (`agentbus.security.Guard`). An identity provides its own guard.
+        limits: the rate limit for each sender, and whether senders take turns in each behavior's mailbox (see
+            `Limits`). With None, a node that has a guard uses `Limits()`, and any other node has no limits.
+        peers: an object that lists the agents that are alive. By default, the list comes from the `Membership` agent if
+            this node hosts one. Otherwise, the list contains only this node's agents.
+        max_hops: the maximum length of a chain of messages, in which the handler of each message sends the next
+            message.
         drain_s: how long running handlers may continue after the node was asked to stop.
         seed: the seed for all random numbers. By default the system provides one.
-        clock: returns the seconds since 1970. It is used only for timestamps.
-        content: the folder of the content store. By default the node shares the user's store.
+        clock: a function that returns the seconds since 1970. It is used only for timestamps.
+        content: the folder of the content store, which holds files and other data of any size. By default, the node
+            uses the same store as the current user's other nodes.
 
     Attributes:
         name: the node's name.
@@ -251,9 +256,11 @@ class Node(Speaker):
     async def stop(self) -> None:
         """Stops the agents and closes the connection.
 
-        Waiting requests are answered with `Busy`. Running handlers get `drain_s` to finish, and then `@on_stop` runs. A
-        second call waits for the first. A call from one of the node's own behaviors returns at once. Cancelling the
-        caller does not interrupt the stop.
+        Waiting requests are answered with `Busy`. Running handlers get `drain_s` seconds to finish, and then `@on_stop`
+        runs.
+
+        If the node is already stopping, `stop` waits until it has stopped. If one of the node's own behaviors calls
+        `stop`, the call returns at once, without waiting. Cancelling the caller does not interrupt the shutdown.
 
         Raises:
             Closed: the node's event loop has ended.
@@ -304,7 +311,8 @@ class Node(Speaker):
         """Waits for SIGTERM, SIGINT or `stop`, then stops the node and returns.
 
         Raises:
-            AgentStopped: supervision escalated a failure, or gave up on the last agent.
+            AgentStopped: an agent was stopped permanently after failures, and either its `Supervision` has
+                ``then="escalate"`` or the node has no other agent left.
             Closed: the node was not started, or runs in another event loop.
         """
         if not self._course.begun:
@@ -324,11 +332,12 @@ class Node(Speaker):
         Args:
             agent: the agent.
             name: the agent's name. The default is its class name in kebab case.
-            supervision: overrides the policy of the agent's class.
+            supervision: the rules for handling this agent's failures. They override the `supervision` attribute of the
+                agent's class.
 
         Raises:
             AgentExists: an agent of that name is on this node.
-            Unauthorized: the node's identity does not include the name.
+            Unauthorized: the node's identity does not permit the node to use this name.
             ConfigurationError: a behavior needs approvals, and the node has no `Approvals` agent.
             AgentStopped: the agent could not start.
         """
@@ -348,8 +357,9 @@ class Node(Speaker):
             await self._hosted.add(agent, name, supervision)
 
     async def remove(self, name: str) -> None:
-        """Stops one agent as `stop` does, and waits until it has ended. A call from the agent's own behavior returns at
-        once.
+        """Stops one agent in the same way as `stop`, and waits until the agent has ended.
+
+        If one of that agent's own behaviors calls `remove`, the call returns at once, without waiting.
 
         Args:
             name: the agent's name.
@@ -385,13 +395,16 @@ class Node(Speaker):
 
     @property
     def dead_letters(self) -> DeadLetters:
-        """The realm's dead letters, which are durable events that could not be handled. Use `ls`, `show`, `retry` and
-        `drop`.
+        """The realm's dead letters, which are durable events that could not be handled.
+
+        The object has the methods `ls`, `show`, `retry` and `drop`.
         """
         return DeadLetters(self._port(), self.streams)
 
     def with_trace(self, traceparent: str) -> Speaker:
-        """Returns a sender whose messages continue a trace, as in ``node.with_trace(header).request(...)``.
+        """Returns an object that has the node's sending methods, and whose messages continue an existing trace.
+
+        Use it as in ``node.with_trace(header).request(...)``.
 
         Args:
             traceparent: a W3C traceparent. An empty or invalid value is ignored, as the standard requires.
@@ -405,23 +418,27 @@ class Node(Speaker):
 
     @property
     def transport(self) -> Transport:
-        """The node's transport, for streams of your own."""
+        """The node's transport (its connection to the broker), which you can use to manage your own streams."""
         return self._transport
 
     @property
     def site(self) -> str:
-        """The JetStream domain of the node's server, which names its site. It is empty if the server has none."""
+        """The name of the node's site, which is a location that runs its own nats-server.
+
+        The name is the JetStream domain of the node's server. It is empty if the server has no domain.
+        """
         return site_of(self._transport)
 
     @property
     def drain_s(self) -> float:
-        """Seconds that running handlers may continue after a stop."""
+        """How many seconds running handlers may continue after the node is asked to stop."""
         return self._hosted.drain_s
 
     @property
     def electorate(self) -> Electorate | None:
-        """The identities that may vote in the realm. It is None without an identity, and votes are then counted by
-        name.
+        """The identities that may vote in the realm, for example on whether an agent is faulty.
+
+        The value is None if this node has no identity. Votes are then counted by node name.
         """
         return self._identity.electorate if self._identity is not None else None
 

@@ -34,8 +34,9 @@ def run(
 ) -> None:
     """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop if it is installed.
 
-    It sets up logging unless the program has done so, and logs the name of each agent with a command that calls it.
-    If ``OTEL_EXPORTER_OTLP_ENDPOINT`` is set and the extra ``monitoring`` is installed, it records traces.
+    `run` sets up logging, unless the program has already done so. For each agent, it logs the agent's name and a shell
+    command that you can use to call the agent. If ``OTEL_EXPORTER_OTLP_ENDPOINT`` is set and the ``monitoring`` extra
+    is installed, `run` also records traces.
 
     Args:
         agents: the agents to host.
@@ -45,7 +46,7 @@ def run(
         identity: as for `Node`.
 
     Raises:
-        AgentStopped: supervision gave up on the last agent.
+        AgentStopped: the last remaining agent was stopped permanently after failures (see `Supervision`).
         ConfigurationError: an event loop is already running, as in a notebook, or an argument is not an agent.
     """
     for agent in agents:

@@ -32,7 +32,10 @@ POLL_S = 0.02
 
 
 class BrokerControl(Protocol):
-    """Stops and starts the broker under test. Its streams must survive the restart."""
+    """Stops and starts the broker while `check_transport` tests a transport.
+
+    The broker's streams must survive the restart.
+    """
 
     async def stop(self) -> None: ...
     async def start(self) -> None: ...

@@ -31,11 +31,12 @@ class RealmCluster(Cluster):
     """All servers of a realm, running on this machine. Use it as an async context manager to start and stop them.
 
     Args:
-        realm: The realm's folder, with or without ``offline/``. Its server URLs must be on loopback, as they are after
-            `create` with ``ports``.
+        realm: The realm's folder. The subfolder ``offline/``, which holds the realm's secret keys, may be absent. The
+            realm's server URLs must be loopback addresses. This is the case if you created the realm with
+            ``agentbus.security.realm.create(..., ports=...)``.
 
     Raises:
-        ConfigurationError: The realm has no signing key for an operator.
+        ConfigurationError: The realm has no key with which to sign an identity that has the `operator` role.
     """
 
     def __init__(self, realm: RealmFolder) -> None:

@@ -25,7 +25,7 @@ EPOCH_S = 946_684_800.0
 
 
 class NodeOptions(TypedDict, total=False):
-    """The options of `agentbus.Node` for `Simulation.node`."""
+    """The keyword arguments of `agentbus.Node` that you can pass to `Simulation.node`."""
 
     realm: str
     durable: StreamLimits | None

@@ -46,7 +46,8 @@ class Simulation:
 
     Args:
         seed: The seed of all randomness: the network, the nodes, `rng` and the global `random` module.
-        limit_s: The virtual time in seconds at which the run fails. The error lists the waiting tasks.
+        limit_s: The time limit of the run, in virtual seconds. If the run reaches the limit, it fails with an error
+            that lists the waiting tasks.
 
     Attributes:
         rng: A random generator for the scenario.
@@ -74,7 +75,8 @@ class Simulation:
     def run(self, scenario: Callable[[Simulation], Coroutine[Any, Any, T]]) -> T:
         """Run the scenario in virtual time, stop the nodes, and return the scenario's result.
 
-        Every exception gets a note with the seed.
+        The scenario is an async function that receives this `Simulation`. If the run raises an exception, the seed is
+        added to the exception as a note.
 
         Raises:
             SimulationDeadlock, SimulationTimeout, SimulationStalled: The scenario did not end.
@@ -167,11 +169,11 @@ class Simulation:
         return await self._members.add(name, agents, options).start()
 
     async def restart(self, name: str) -> Node | None:
-        """Restart a node as a new process would, or restart the ``broker``.
+        """Restart a node as if its process were restarted. If `name` is ``"broker"``, restart the broker.
 
-        A running node is stopped first. The new node has a new epoch, and new agents that are created with the original
-        arguments and have no state. The broker comes back at once with its streams, and nodes reconnect within half a
-        second.
+        A running node is stopped first. The new node has a new epoch (see `Context.epoch`). Its agents are created
+        again with their original constructor arguments, so their earlier state is lost. A restarted broker comes back
+        at once with its streams, and nodes reconnect within half a second.
 
         Returns:
             The new node, or None for the broker.
@@ -189,10 +191,11 @@ class Simulation:
         await self._members.get(name).stop()
 
     def crash(self, name: str) -> None:
-        """Kill a node or the ``broker`` at once.
+        """Kill a node at once. If `name` is ``"broker"``, kill the broker.
 
         A crashed node sends no replies, and does not run `@on_stop`. All of its tasks are cancelled, including tasks
-        that its agents created. Their `finally` blocks run, but their messages reach no agent.
+        that its agents created. The `finally` blocks of these tasks run, but any messages that they send reach no
+        agent.
 
         If the broker crashes, all nodes are disconnected and live messages are lost, but streams are kept.
 
@@ -225,9 +228,12 @@ class Simulation:
         duplicate: float = 0.0,
         reorder: float = 0.0,
     ) -> None:
-        """Set the faults of all links, of one member's links, or of the link between two members.
+        """Set the delay, loss, duplication and reordering of messages on network links.
 
-        This replaces the earlier faults for the same members. The most specific rule wins.
+        A member is the name of a node, or ``"broker"``. With no members, the settings apply to all links. With one
+        member, they apply to that member's links. With two members, they apply to the link between the two. A call
+        replaces the earlier settings for the same members. If several settings apply to a link, the most specific one
+        is used.
 
         Args:
             members: Up to two node names, or ``broker``.
@@ -243,17 +249,17 @@ class Simulation:
         self._broker.link(*members, delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
 
     def partition(self, *groups: Collection[str]) -> None:
-        """Silently disconnect groups of members from one another. This replaces any earlier partition.
+        """Cut the network between groups of members, without notifying them. This replaces any earlier partition.
 
-        A single group is cut off from all other members. Raises `ConfigurationError` if a member does not exist, or is
-        in two groups.
+        A member is the name of a node, or ``"broker"``. If you pass only one group, it is cut off from all other
+        members. Raises `ConfigurationError` if a member does not exist, or is in two groups.
         """
         for group in groups:
             self._members.check(sorted(group))
         self._broker.partition(*groups)
 
     def heal(self) -> None:
-        """End the partition. Link faults remain."""
+        """End the partition. The settings made with `link` remain in effect."""
         self._broker.heal()
 
     def freeze(self, name: str) -> None:

@@ -24,27 +24,27 @@ class SimulationFailed(AgentBusError, AssertionError):
 class SimulationDeadlock(SimulationFailed):
     """The scenario is waiting, but no timer, callback or message is pending.
 
-    The message lists the waiting tasks, and where they wait.
+    The error message lists the waiting tasks, and where they wait.
     """
 
 
 class SimulationTimeout(SimulationFailed):
-    """The limit of virtual time was reached. The message lists the waiting tasks, and where they wait."""
+    """The limit of virtual time was reached. The error message lists the waiting tasks, and where they wait."""
 
 
 class SimulationStalled(SimulationFailed):
-    """Virtual time did not advance for a million loop iterations. The message lists the running tasks."""
+    """Virtual time did not advance for a million loop iterations. The error message lists the running tasks."""
 
 
 class BackgroundFailed(SimulationFailed):
     """A task or callback raised an unhandled exception, or a behavior failed an assertion.
 
-    The first such exception is the cause of this error.
+    The first such exception is the ``__cause__`` of this error.
     """
 
 
 class TasksLeft(SimulationFailed):
-    """Tasks outlived the scenario and its nodes. The message lists them, and where they wait."""
+    """Tasks outlived the scenario and its nodes. The error message lists these tasks, and where they wait."""
 
 
 class NotSimulated(ConfigurationError, RuntimeError):

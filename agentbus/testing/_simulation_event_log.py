@@ -21,14 +21,18 @@ class Event(NamedTuple):
 
     Attributes:
         at_s: The virtual time in seconds.
-        kind: For messages, ``send``, ``deliver``, ``drop``, ``store``, ``job`` or ``settle``. For nodes, ``up``,
-            ``down`` or ``crash``. `Simulation.note` adds ``note``, and `Observer` lists the events of the broker.
+        kind: What happened. For a message, the kind is ``send``, ``deliver``, ``drop``, ``store``, ``job`` (the broker
+            delivered a stored message) or ``settle`` (the receiver responded to that delivery, for example with an
+            acknowledgement). For a node, the kind is ``up``, ``down`` or ``crash``. `Simulation.note` adds events of
+            the kind ``note``. Changes to the broker or its network have further kinds, such as ``partition``, which are
+            listed in the docstring of `Observer`.
         source: The name of a node, or ``broker``.
-        target: The receiver. It is empty for a send.
+        target: The receiver. It is empty if `kind` is ``send``.
         subject: The subject of the message.
         size: The size of the message's body, in bytes.
         digest: The digest of the message's body.
-        reason: The reason for a drop, a description of the change, or the text of the note.
+        reason: Depending on `kind`, the reason why a message was dropped, a description of a change to a node or the
+            network, or the text of a note.
     """
 
     at_s: float
@@ -52,7 +56,7 @@ class EventLog:
     """The events of one run. ``str(log)`` and ``bytes(log)`` give one line per event.
 
     Args:
-        now: Returns the virtual time.
+        now: A function that returns the virtual time.
         capacity: The maximum number of events to keep.
     """
 
@@ -64,7 +68,10 @@ class EventLog:
     def record(
         self, kind: str, source: str, target: str = "", subject: str = "", body: bytes = b"", reason: str = ""
     ) -> None:
-        """Append an event at the current time. This method can serve as the `Observer` of a `MemoryBroker`."""
+        """Append an event at the current time.
+
+        To log the events of a `MemoryBroker`, pass this method as the broker's `on_event` callback.
+        """
         digest = zlib.crc32(bytes(sorted(body))) if body else 0
         self._events.append(Event(self._now(), kind, source, target, subject, len(body), digest, reason))
         self._count += 1
@@ -75,7 +82,7 @@ class EventLog:
         return self._count - len(self._events)
 
     def find(self, kind: str = "", *, source: str = "", target: str = "", subject: str = "") -> list[Event]:
-        """Return the events that match all non-empty arguments. `subject` matches any substring of the subject."""
+        """Return the events that match all non-empty arguments. `subject` may be any part of an event's subject."""
         return [
             event
             for event in self._events

@@ -134,10 +134,13 @@ OUTAGE: tuple[Check, ...] = (
 __all__ = ["CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "CheckContext", "check_transport"]
 
 CHECKS: Sequence[Check] = (*LIVE, *STREAMS, *JOBS, *STORAGE)
-"""The checks that need only a factory."""
+"""The basic conformance checks for a transport.
+
+These checks need only a factory, which is a function that creates connections. See `check_transport`.
+"""
 
 OUTAGE_CHECKS: Sequence[Check] = (*OUTAGE, *STORAGE_OUTAGE)
-"""The checks that also need a broker that the kit may stop and start."""
+"""The conformance checks that stop and start the broker. Unlike `CHECKS`, they also need a `BrokerControl`."""
 
 
 async def check_transport(
@@ -147,16 +150,20 @@ async def check_transport(
     checks: Sequence[Check] | None = None,
     patience_s: float = 5.0,
 ) -> None:
-    """Run conformance checks, one after another, on connections from `factory`.
+    """Test whether a transport keeps the guarantees that agentbus relies on.
+
+    The conformance checks run one after another, on connections that `factory` creates.
 
     Args:
-        factory: Returns a new connected transport to the same broker. The kit closes each transport.
-        broker: Stops and starts that broker. If it is given, `OUTAGE_CHECKS` run too.
+        factory: A function that returns a new, connected transport. Every call must connect to the same broker. The
+            checks close each transport themselves.
+        broker: An object that stops and starts that broker. If you pass one, `OUTAGE_CHECKS` run too.
         checks: The checks to run. The default is `CHECKS`, plus `OUTAGE_CHECKS` if `broker` is given.
         patience_s: Seconds to wait for each expected event.
 
     Raises:
-        AssertionError: A guarantee is violated. The message names the check and the guarantee, and says what happened.
+        AssertionError: A guarantee is violated. The error message names the check and the guarantee, and says what
+            happened.
     """
     if checks is None:
         checks = CHECKS if broker is None else (*CHECKS, *OUTAGE_CHECKS)

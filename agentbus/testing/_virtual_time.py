@@ -152,7 +152,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         limit_s: The virtual time at which the loop raises `SimulationTimeout`.
 
     Attributes:
-        breaches: The errors for attempted operations that virtual time does not support, in order.
+        breaches: One `NotSimulated` error for each attempt to do something that virtual time does not support, oldest
+            first.
     """
 
     hears_signals = False
@@ -190,7 +191,11 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         context: Context | None = None,
         **options: Any,
     ) -> asyncio.Task[T]:
-        """Create a numbered task. Its default name uses that number, because asyncio's counter is process-wide."""
+        """Create a task, and give it the next number from this loop's own counter.
+
+        The task's default name contains this number. The loop does not use asyncio's task counter, because the whole
+        process shares that counter.
+        """
         self._check_open()
         self._numbers += 1
         number = self._numbers
@@ -198,7 +203,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return NumberedTask(number, process_of(context), coro, loop=self, name=name, context=context, **options)
 
     def set_task_factory(self, factory: object) -> None:
-        """Reject any factory except None, because tasks must be numbered."""
+        """Reject any factory except None, because this loop must create and number the tasks itself."""
         if factory is not None:
             self.refuse("set_task_factory", "a simulation makes its own tasks, so that they have one order in each run")
 
@@ -210,11 +215,14 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return self.call_soon(callback, *args, context=context)
 
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:
-        """Raise as on platforms without signals, so that `Node.run` continues without signal handlers."""
+        """Raise `NotImplementedError`, as asyncio does on platforms without signals.
+
+        `Node.run` then continues without signal handlers.
+        """
         raise NotImplementedError("a simulation has no signals: use sim.stop(name) or sim.crash(name)")
 
     def refuse(self, what: str, remedy: str) -> NoReturn:
-        """Record and raise the error for an operation that virtual time does not support."""
+        """Raise `NotSimulated` for an operation that virtual time does not support, and add the error to `breaches`."""
         breach = NotSimulated(f"{what} in a simulation: {remedy}")
         self.breaches.append(breach)
         raise breach
