@@ -1,4 +1,6 @@
-"""Smart contracts on an EVM chain, which anchor an audit log and pay for hired services (extra ``chain``).
+"""Smart contracts on an Ethereum-compatible (EVM) blockchain. The contract ``anchor`` stores the root hash of an audit
+log, so that a later rewrite of the log can be detected. The contract ``tabs`` pays for *tabs*, the running bills that
+buyers open with `agentbus.hire.hire`. This package needs the extra ``chain``.
 
 * `Chain` connects to a chain's JSON-RPC endpoint, signs transactions, and deploys the contracts.
 * `Anchor` stores the root of an audit log in the contract ``anchor``.

@@ -66,14 +66,15 @@ def origin_hash(checkpoint: Checkpoint) -> bytes:
 
 
 class Anchor(Agent):
-    """Stores the size and the root of an audit log in a contract ``anchor``, if the log has grown.
+    """An agent that periodically *anchors* an audit log, by storing the log's size and root hash on the chain.
 
-    The first checkpoint is anchored at once. After a failure the agent logs an error and tries again. The log never
-    waits for the chain.
+    The agent writes to a deployed ``anchor`` contract, and only if the log has grown. It anchors the log's first
+    checkpoint (a signed size and root hash) without waiting for the interval. After a failure the agent logs an error
+    and tries again. The log never waits for the chain.
 
     Args:
-        ledger: The log, which runs on the same node.
-        chain: A client with the key that has deployed the contract.
+        ledger: The `Ledger` agent that keeps the audit log. It must run on the same node as this agent.
+        chain: A client that has the key with which the contract was deployed.
         address: The contract's address.
         every_s: The interval at which the log is anchored, in seconds.
 
@@ -82,8 +83,9 @@ class Anchor(Agent):
         failure: The error of the latest periodic attempt, or None if it succeeded.
 
     Raises:
-        ConfigurationError: An argument is invalid. The agent also fails to start if the chain, the contract or the key
-            is wrong, provided that the chain answers within two seconds.
+        ConfigurationError: An argument is invalid. The agent also checks the chain, the contract and the key when it
+            starts, and fails to start if one of them is wrong. If the chain does not answer within two seconds, the
+            agent starts anyway.
     """
 
     def __init__(self, ledger: Ledger, chain: Chain, address: str, *, every_s: float = 3600.0) -> None:
@@ -98,7 +100,9 @@ class Anchor(Agent):
         self._advancing = asyncio.Lock()
 
     async def advance(self) -> int:
-        """Anchor all records that are durable, without waiting for the next period. Returns the anchored size.
+        """Anchor all records that the log has stored durably, without waiting for the next interval.
+
+        Return the number of records that are now anchored.
 
         Raises:
             LedgerInvalid: The log does not continue the anchored log. Nothing was sent.

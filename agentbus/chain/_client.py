@@ -71,12 +71,14 @@ class Web3Provider(Protocol):
 
 
 class Chain:
-    """A client of an EVM chain. Creating the first one imports web3.py, which takes about two seconds.
+    """A client of an EVM chain. Creating the first `Chain` imports web3.py, which takes about two seconds.
 
     Args:
         url: The HTTP URL of the chain's JSON-RPC endpoint, or an asynchronous provider of web3.py.
-        key: A file with the account's private key, as 64 hexadecimal digits. Without a key, the client can only read.
-        chain_id: The id that the chain must have. By default, the first id that the endpoint reports is kept.
+        key: The path of a file that contains the account's private key, as 64 hexadecimal digits. Without a key, the
+            client can only read.
+        chain_id: The id that the chain must have. By default, the client remembers the first id that the endpoint
+            reports, and expects that id from then on.
         confirmations: The number of blocks that must confirm a transaction, including the block that contains it.
         timeout_s: How long to wait for a transaction to be confirmed.
 
@@ -109,7 +111,7 @@ class Chain:
 
     @property
     def address(self) -> str:
-        """The address of the key's account."""
+        """The address of the account that `key` belongs to."""
         return self._key.address
 
     async def id(self) -> int:
@@ -121,7 +123,7 @@ class Chain:
         return found
 
     async def balance(self, address: str | None = None) -> int:
-        """Return the coins of an account, in wei. The default is the key's account."""
+        """Return the balance of an account in wei, the chain's smallest unit. The default is the client's account."""
         return await self._rpc.ask(self._eth.get_balance(self._checked(self.address if address is None else address)))
 
     async def deploy(self, contract: str) -> str:

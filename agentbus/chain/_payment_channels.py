@@ -62,7 +62,7 @@ class Reclaimed:
         seller: The seller's address.
         wei: The coins that the seller had not collected.
         expiry: The tab's expiry, in seconds since 1970.
-        returned: Whether the coins were taken back. They stay locked until the expiry.
+        returned: Whether `reclaim` took the coins back. The coins of a tab that has not expired yet stay locked.
     """
 
     tab: str
@@ -73,7 +73,9 @@ class Reclaimed:
 
 
 async def reclaim(chain: Chain, address: str) -> list[Reclaimed]:
-    """Take back the coins of the key's expired tabs. The tabs are found by the contract's events.
+    """Take back the coins that are still locked in a buyer's expired tabs.
+
+    The function finds the buyer's tabs by searching the events that the contract has emitted.
 
     Args:
         chain: A client with the buyer's key.
@@ -81,7 +83,8 @@ async def reclaim(chain: Chain, address: str) -> list[Reclaimed]:
 
     Raises:
         ConfigurationError: The chain or the address is wrong.
-        ChainFailed: The key cannot pay the fees, or the chain is unavailable. The call can be repeated.
+        ChainFailed: The buyer's account cannot pay the transaction fees, or the chain is unavailable. The call can be
+            repeated.
     """
     contract = TabsContract(chain, address)
     await contract.check()

@@ -31,27 +31,32 @@ LAG_S = 5.0
 
 
 class ChainPayments:
-    """Pays for tabs in the coin of an EVM chain, through a contract ``tabs``. See `agentbus.hire.Payments`.
+    """Pays for tabs in the coin of an EVM chain, through a ``tabs`` contract. See `agentbus.hire.Payments`.
 
-    The buyer locks its limit in one transaction, and then signs running totals off the chain. The seller collects the
-    newest total and releases the rest, in two transactions.
+    The buyer locks coins worth the tab's spending limit in the contract, which takes one transaction. To pay, the buyer
+    signs the total that it owes so far and sends the signature to the seller, without using the chain. At the end, the
+    seller collects the newest total in one transaction, and returns the remaining coins to the buyer in a second
+    transaction.
 
     Args:
         chain: A client with the buyer's or the seller's key.
-        address: The contract's address, which must be the same on both sides.
-        folder: Where the seller stores the newest totals, so that it can collect them after a crash. The default is
-            the path of the key file with ``.tabs`` appended. A buyer stores nothing.
-        lasts_s: How long the buyer's coins stay locked at most. It must be more than two minutes.
-        reserve_s: The minimum time that the seller reserves for collecting before a tab expires. Set it above the
-            longest outage that the seller must survive. Tabs that expire sooner are refused.
-        tick_wei: The value of one tick (the unit of prices) in wei, which must be the same on both sides.
+        address: The contract's address. The buyer and the seller must use the same address.
+        folder: The folder in which the seller stores the newest signed total of each tab, so that it can still collect
+            the money after a crash. The default is the path of the key file with ``.tabs`` appended. A buyer stores
+            nothing.
+        lasts_s: The time until a tab expires, which is the longest that the buyer's coins stay locked. It must be more
+            than two minutes.
+        reserve_s: The seller stops working on a tab at least this long before the tab expires, so that it has time to
+            collect its money. Set it above the longest outage that the seller must survive. The seller refuses a tab
+            that would expire within this time.
+        tick_wei: The value of one tick (the unit of prices) in wei. The buyer and the seller must use the same value.
 
     Raises:
         ConfigurationError: An argument is invalid, or `chain` has no key.
     """
 
     locks_funds = True
-    """See `agentbus.hire.Payments`."""
+    """Always True, because `open` locks the buyer's coins. See `agentbus.hire.Payments`."""
 
     def __init__(
         self,
@@ -91,7 +96,7 @@ class ChainPayments:
     # -- the buyer -------------------------------------------------------------------------------------------------
 
     async def open(self, speaker: Speaker, tab: TabTerms) -> str:
-        """See `Payments.open`. It locks the tab's limit in the contract."""
+        """See `Payments.open`. It locks coins worth the tab's spending limit in the contract."""
         if tab.payee.ledger != (ledger := await self._ledger()):
             raise ConfigurationError(
                 f"{tab.seller!r} is paid on {tab.payee.ledger!r}, not on {ledger!r}. Use the seller's chain, contract "
@@ -108,7 +113,7 @@ class ChainPayments:
     # -- the seller ------------------------------------------------------------------------------------------------
 
     async def payee(self, ctx: Context) -> Payee:
-        """See `Payments.payee`. The seller needs coins for the fees, and a folder that it can write."""
+        """See `Payments.payee`. The seller needs coins for transaction fees, and write access to `folder`."""
         ledger = await self._ledger()
         await self._chain._check_gas(SETTLE_GAS)
         folder = self._folder / f"{self._chain_id}-{self._contract.address}-{self._key.address}"

@@ -1,4 +1,6 @@
-"""Paid services: behaviors with a price, and computation that strangers run and check for one another.
+"""Paid services: behaviors with a price, and computation that strangers run and check for one another. A *seller* is an
+agent with a priced behavior. A *buyer* calls that behavior on a *tab*, which is a running bill with one seller. Prices
+are whole numbers of *ticks*, the smallest unit of money.
 
 * A seller marks an `@rpc` with `priced`. A buyer finds it with `listings`, and calls it on the `Tab` that `hire` opens.
 * `EscrowPayments` pays on the escrow ledger. Implement `Payments` to pay in another way.

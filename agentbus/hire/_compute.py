@@ -45,7 +45,8 @@ class Job:
 
     Attributes:
         results: The standard output for each chunk, in the order of the chunks.
-        runs: How many results the providers delivered, including checks and repetitions.
+        runs: The number of results that the providers delivered, including results of runs that checked or repeated a
+            chunk.
         cheats: The names of the providers that delivered a wrong result.
         paid: The ticks that were paid to all providers.
     """
@@ -70,27 +71,36 @@ async def compute(
     timeout_s: float = 300.0,
     payments: Payments | None = None,
 ) -> Job:
-    """Run a program once for each chunk at the realm's `Provider` agents, check the results, and pay.
+    """Run a WebAssembly program on the realm's `Provider` agents, check the results, and pay the providers.
 
-    If a job ends with `BudgetExceeded`, `AllFailed` or `EscrowRefused`, the error's `results` has the checked results.
+    The program runs once for each *chunk* of input. A result is checked by running the same chunk on a second provider.
+
+    If the call raises `BudgetExceeded`, `AllFailed` or `EscrowRefused`, the error's attribute `results` holds the
+    results that had been checked by then.
 
     Args:
         speaker: The buyer.
-        address: The content address of a WASI command module.
-        chunks: The standard input of each run, at most 32 MiB. A result has at most 1 MiB.
-        limit: The most ticks to pay. Checks and repetitions are paid too.
-        check: ``"all"`` runs each chunk at two providers. ``"adaptive"`` does so until a provider has ten right
-            results, and then checks random chunks, down to one in twenty.
-        fuel: The most instructions for one chunk, roughly.
-        memory: The most bytes of memory for one chunk.
-        record: The number of correct results of each provider. It is updated, so pass it to the next job too.
-        providers: The names of the only providers that may get chunks. By default, all that answer within a second.
+        address: The program's address in the content store, as `node.content.put` returns it. The program must be a
+            WASI command module, which is a WebAssembly program with a ``_start`` function.
+        chunks: The inputs. Each chunk is the standard input of one run, and may have at most 32 MiB. The output of a
+            run may have at most 1 MiB.
+        limit: The maximum number of ticks to pay for the whole job. Runs that check or repeat a chunk are paid too.
+        check: Which results are checked. ``"all"`` runs every chunk on two providers. ``"adaptive"`` checks every
+            result of a provider until the provider has delivered ten correct results. After that it checks a random
+            sample, which shrinks to one result in twenty as the provider delivers more correct results.
+        fuel: The approximate maximum number of WebAssembly instructions for one chunk.
+        memory: The maximum memory for one chunk, in bytes.
+        record: A dictionary that maps each provider's name to its number of correct results, which ``check="adaptive"``
+            uses. `compute` updates the dictionary in place, so pass the same dictionary to the next job.
+        providers: The names of the providers to use. By default, `compute` uses all providers that answer its search
+            within a second.
         timeout_s: The time after which one run counts as failed.
-        payments: As for `hire`.
+        payments: The payment method, as in `hire`.
 
     Raises:
-        BudgetExceeded: `limit` cannot pay for each chunk once, or was reached later.
-        AllFailed: Two providers report the same trap, or no two providers can deliver equal results for a chunk.
+        BudgetExceeded: `limit` is too low to run each chunk once, or the job reached `limit` while it was running.
+        AllFailed: Two providers report that the program fails on a chunk with the same error (see `Outcome.trap`), or
+            no two providers can deliver equal results for a chunk.
         TooFewReplies: Fewer than two providers are running.
         ContentNotFound: No node has the program.
         EscrowRefused: The buyer's account cannot pay.

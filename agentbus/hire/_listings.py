@@ -15,13 +15,16 @@ SEARCH_S = 1.0
 async def listings(
     speaker: Speaker, request: type[Message] | None = None, *, to: str | None = None, timeout_s: float | None = None
 ) -> list[Listing]:
-    """Return the priced behaviors of the running agents, sorted by price (call, part, byte) and then by name.
+    """Return a `Listing` for each priced behavior of the running agents.
+
+    The listings are sorted by the price per call, then per part, then per byte, and finally by name.
 
     Args:
-        speaker: A `Node` or a `Context`.
-        request: The type of request that the behaviors must answer. By default, all behaviors are listed.
+        speaker: The `Node` or `Context` that sends the query.
+        request: List only the behaviors that answer this type of request. By default, all priced behaviors are listed.
         to: Ask only this agent, and return as soon as it has replied.
-        timeout_s: How long replies are collected. The default is one second. With `to`, see `Node.request`.
+        timeout_s: How long replies are collected. The default is one second. If you pass `to`, this argument works like
+            the `timeout_s` of `Node.request` instead.
 
     Raises:
         NoResponders: The agent `to` is not running.

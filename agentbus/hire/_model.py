@@ -52,13 +52,15 @@ class Listing:
         agent: The seller's name.
         behavior: The name of the method.
         description: The first line of the method's docstring, or else the agent's description.
-        call: Ticks for a call, due with the first part of its reply.
-        part: Ticks for each part (chunk) of the reply.
-        byte: Ticks for each serialized byte of the reply.
-        credit: The most that a buyer may owe.
-        ledger, account: Where the payment goes.
+        call: The price of each call, in ticks. It is charged together with the first part of the reply.
+        part: The price of each part (chunk) of the reply, in ticks.
+        byte: The price of each byte of the serialized reply, in ticks.
+        credit: The maximum number of ticks that a buyer may owe.
+        ledger: The name of the escrow ledger on which the seller is paid, or the identifier of another payment system.
+        account: The seller's account in that system.
         node: The seller's node.
-        request, reply: The full names of the message types.
+        request: The full name of the request's message type.
+        reply: The full name of the reply's message type.
         parts: Whether the reply is streamed.
     """
 
@@ -79,16 +81,20 @@ class Listing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TabTerms:
-    """What a buyer and one process of a seller know about their tab.
+    """The terms of a tab, which the buyer and the seller both know.
+
+    If several processes host the seller, the buyer has separate terms with each process.
 
     Attributes:
         id: The tab's random id. Other agents can see it.
         secret: Random bytes that only the buyer and the seller know.
-        buyer, seller: The names of the two sides.
+        buyer: The buyer's name.
+        seller: The seller's name.
         node: The seller's node.
         payee: Where the payments go.
         limit: The most that the buyer will pay on this tab.
-        payer: The result of `Payments.open`. It is empty in the call of that method.
+        payer: A short name for the source of the buyer's money, as `Payments.open` has returned it. It is still empty
+            in the terms that are passed to `Payments.open`.
     """
 
     id: str

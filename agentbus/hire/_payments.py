@@ -19,21 +19,27 @@ from ._model import Payee, Payment, TabTerms
 class Payments(Protocol):
     """A way to pay for tabs. The buyer calls `open` and `pay`, and the seller calls the other methods.
 
-    Payments are running totals, so the latest one replaces all earlier ones. The calls for one tab never overlap.
+    Each `Payment` states the running total of its tab, so the latest payment replaces all earlier ones. The methods are
+    never called concurrently for the same tab.
 
-    An implementation may also have ``async def recover(self, ctx)``. The seller calls it after its start and then every
-    5 s, so that it can settle the tabs that a crash or a failed `close` has left behind.
+    An implementation may also have ``async def recover(self, ctx)``. The seller calls `recover` after starting, and
+    then every 5 s. The method can settle the tabs that a crash or a failed `close` has left behind.
 
-    If `open` locks funds, set the attribute ``locks_funds = True``. The seller then calls `accept` right after `open`,
-    so that `close` follows even if the buyer vanishes before its first call.
+    If `open` locks funds, set the attribute ``locks_funds = True``. The seller then calls `accept` right after `open`.
+    This ensures that `close` is called, and can release the funds, even if the buyer vanishes before its first request.
     """
 
     async def payee(self, ctx: Context) -> Payee:
-        """Return where this seller's payments go. It is called at the start, and an error prevents the start."""
+        """Return where this seller's payments go.
+
+        The seller calls this method during its own startup. If the method raises an error, the seller fails to start.
+        """
         ...
 
     async def open(self, speaker: Speaker, tab: TabTerms) -> str:
-        """Check `tab.payee` and the buyer's funds, and lock funds if necessary. An error prevents the hire.
+        """Check `tab.payee` and the buyer's funds, and lock funds if necessary.
+
+        If this method raises an error, `hire` fails.
 
         Returns:
             A short name for the source of the money. Both sides then see it as `tab.payer`.
@@ -41,7 +47,7 @@ class Payments(Protocol):
         ...
 
     async def accept(self, ctx: Context, tab: TabTerms) -> float:
-        """Check `tab.payer` before any work is done. An error goes to the buyer.
+        """Check `tab.payer` before any work is done. If this method raises an error, the buyer receives that error.
 
         Returns:
             The seconds for which the seller may work on this tab, or infinity. `close` follows within 40 s of that
@@ -50,15 +56,17 @@ class Payments(Protocol):
         ...
 
     async def pay(self, speaker: Speaker, tab: TabTerms, previous: Payment, total: int) -> Payment:
-        """Raise the sum of the tab's payments to `total`, and return the new payment.
+        """Pay enough to bring the sum of the tab's payments up to `total`, and return the new `Payment`.
 
-        After a `retryable` error, the call is repeated with the same arguments, and must not pay twice. Any other error
-        means that nothing was paid.
+        If this method raises an error that is `retryable`, it is called again with the same arguments, and must not pay
+        twice. Any other error means that nothing was paid.
         """
         ...
 
     async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
-        """Return the latest valid payment, which is `counted` if there is no newer one.
+        """Check the payment that the buyer has `reported`, and return the latest valid payment.
+
+        `counted` is the previous result of this method. Return `counted` if there is no newer valid payment.
 
         Args:
             counted: The previous result of this method.
@@ -67,19 +75,21 @@ class Payments(Protocol):
         ...
 
     async def close(self, ctx: Context, tab: TabTerms, counted: Payment) -> None:
-        """Collect the total and release the rest, because the buyer has left, the tab has expired, or the seller stops.
+        """Collect the total that the buyer has paid, and release any funds that are still locked.
 
-        It is called once for each accepted tab, unless the seller is killed.
+        The seller calls this method when the buyer has left, when the tab has expired, or when the seller stops. It is
+        called once for each accepted tab, unless the seller is killed.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class EscrowPayments:
-    """Pays by numbered transfers on an escrow ledger. See `agentbus.market.EscrowLedger`.
+    """Pays for a tab with a numbered series of transfers on an escrow ledger. See `agentbus.market.EscrowLedger`.
 
     Args:
-        account: The buyer's or the seller's own account. The default is the name of the agent or node.
+        account: The account that a buyer pays from, or that a seller is paid to. The default is the account that has
+            the same name as the agent or node.
         ledger: The name of the ledger.
     """
 
@@ -129,7 +139,10 @@ class EscrowPayments:
         return Payment(number, total)
 
     async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
-        """See `Payments.verify`. It reads the ledger's receipts, and so also finds payments that were not reported."""
+        """See `Payments.verify`.
+
+        This method reads the ledger's receipts, so it also finds payments that the buyer did not report.
+        """
         escrow = EscrowClient(ctx, self.ledger)
         while (receipt := await escrow.receipt(_transaction(tab, counted.number + 1))) is not None:
             sent, amount = receipt.command, 0

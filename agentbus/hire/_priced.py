@@ -24,18 +24,20 @@ T = TypeVar("T")
 
 @written("@priced(call=5, part=0, byte=2, credit=20_000)")
 def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000) -> Callable[[T], T]:
-    """Put a price on an `@rpc` method, or on the answers of a `Hosted` agent or a `Model`: ``priced(...)(agent)``.
+    """Put a price on an `@rpc` method, or on the answers of a language-model agent.
 
-    Buyers call the behavior on a tab (see `hire`), and other requests get `Refused`. The agent's attribute `payments`
-    sets how it is paid. By default, that is the escrow account of the agent's name, which must exist when its
-    `@on_start` methods have run.
+    For a method, use `priced` as a decorator. For a `Hosted` agent or a `Model`, call ``priced(...)(agent)``.
+
+    Buyers must call the behavior through a tab, which they open with `hire`. Any other request fails with `Refused`.
+    The agent's attribute `payments` sets how the agent is paid. By default, the money goes to the escrow account that
+    has the same name as the agent. That account must exist by the time the agent's `@on_start` methods have finished.
 
     Args:
-        call: Ticks for a call, due with the first part of its reply.
-        part: Ticks for each part (chunk) of the reply. A reply that is not streamed is one part.
-        byte: Ticks for each serialized byte of the reply.
-        credit: The most that a buyer may owe. It should cover a hundred calls or more, so that the work does not wait
-            for payments.
+        call: The price of each call, in ticks. It is charged together with the first part of the reply.
+        part: The price of each part (chunk) of the reply, in ticks. A reply that is not streamed is one part.
+        byte: The price of each byte of the serialized reply, in ticks.
+        credit: The maximum number of ticks that a buyer may owe. It should cover a hundred calls or more, so that the
+            seller does not have to pause its work to wait for payments.
 
     Raises:
         DefinitionError: An amount is invalid, or the behavior is durable or is not an `@rpc`.

@@ -25,14 +25,17 @@ CREDIT_CHUNKS = 100
 class Provider(Agent):
     """Runs WebAssembly for buyers that call `compute`, one chunk at a time in a separate process.
 
-    The agent is named after its node, and is paid to the escrow account of that name.
+    The agent has the same name as its node. Payments go to the escrow account with that name.
 
     Args:
-        price: Ticks for a chunk. A chunk that ends in a trap has the same price.
-        max_fuel: The most fuel that a job may ask for.
-        max_memory: The most bytes of memory that a job may ask for.
-        max_run_s: The longest run of one chunk, including compilation. A run that is ended is not paid.
-        credit: The most that a buyer may owe. The default is the price of 100 chunks.
+        price: The price of running one chunk, in ticks. The price is the same if the program fails (see
+            `Outcome.trap`).
+        max_fuel: The highest `fuel` that a job may ask for. Fuel is roughly the number of WebAssembly instructions for
+            one chunk.
+        max_memory: The highest memory limit that a job may ask for, in bytes.
+        max_run_s: The time limit for one chunk, including compilation. A run that exceeds the limit is stopped, and the
+            buyer does not pay for it.
+        credit: The maximum number of ticks that a buyer may owe. The default is the price of 100 chunks.
         payments: How the provider is paid. The default is `EscrowPayments`.
 
     Raises:

@@ -63,12 +63,12 @@ _LOCK = threading.Lock()
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of running a module.
+    """The result of running a WebAssembly module.
 
     Attributes:
-        output: The standard output. It is empty after a trap.
-        trap: Why the module failed, such as ``out of fuel`` or ``exit status 2``. It is empty after a success.
-            If the module has ended itself, the end of its standard error follows.
+        output: The standard output. It is empty if the module failed.
+        trap: Why the module failed, such as ``out of fuel`` or ``exit status 2``. It is empty after a success. If the
+            module ended the run itself, the last part of its standard error is appended to the reason.
     """
 
     output: bytes = b""
@@ -86,7 +86,7 @@ def require_wasmtime() -> None:
 def run_wasm(
     module: bytes, stdin: bytes, fuel: int = FUEL, memory: int = MEMORY, max_output: int = MAX_OUTPUT
 ) -> Outcome:
-    """Run a WASI command module without files, network, clock, random numbers or sleep.
+    """Run a WebAssembly program (a WASI command module) without files, network, clock, random numbers or sleep.
 
     The call blocks, and a process runs one module at a time. In an agent, write ``await ctx.work(run_wasm, module,
     stdin, process=True)``, which also ends the run when the handler is cancelled.
@@ -94,12 +94,13 @@ def run_wasm(
     Args:
         module: The bytes of the ``.wasm`` file.
         stdin: The standard input.
-        fuel: The most instructions to execute, roughly.
-        memory: The most bytes of memory. Beyond it, ``malloc`` fails.
-        max_output: The most bytes of standard output.
+        fuel: The approximate maximum number of instructions to execute.
+        memory: The maximum memory in bytes. Beyond this limit, ``malloc`` fails in the module.
+        max_output: The maximum size of the standard output, in bytes.
 
     Returns:
-        The output or the trap. Everything that is wrong with the module is a trap, including invalid bytes.
+        An `Outcome` with the module's output, or with the reason for its failure in `trap`. Every problem with the
+        module is reported in `trap`, even if `module` is not valid WebAssembly.
 
     Raises:
         ConfigurationError: An argument is invalid, or the extra ``wasm`` is not installed.

@@ -57,20 +57,23 @@ async def hire(
 ) -> AsyncGenerator[Tab]:
     """Open a tab with a seller: ``async with hire(node, listing, limit=50_000) as tab``.
 
-    The buyer pays when it owes half of the listing's credit, when the seller asks, and at the end of the block.
+    The buyer pays automatically whenever its debt reaches half of `listing.credit`, whenever the seller asks for
+    payment, and at the end of the ``async with`` block.
 
     Args:
         speaker: The buyer, which is a `Node` or a `Context`.
         listing: One of the results of `listings`.
-        limit: The most ticks to pay.
-        payments: How to pay. The default is `EscrowPayments`, from the account of the buyer's name.
+        limit: The maximum number of ticks that the buyer will pay on this tab.
+        payments: The payment method. The default is `EscrowPayments`, which pays from the account that has the same
+            name as the buyer.
 
     Raises:
         ConfigurationError: An argument is invalid, or the seller uses another ledger.
-        Refused: The seller's price is not the price of the listing.
+        Refused: The seller's current price differs from the price in the listing.
         EscrowRefused: An account is missing or has the wrong owner, or the buyer's account cannot cover a payment.
         NoResponders: The seller is not running.
-        DeadlineExceeded: The ledger did not answer. At the end of the block, the buyer tries for a minute.
+        DeadlineExceeded: The ledger did not answer. The final payment, at the end of the block, is retried for a minute
+            before this error is raised.
     """
     tab = Tab(speaker, listing, limit, payments)
     try:
@@ -87,11 +90,11 @@ async def hire(
 
 
 class Tab:
-    """A buyer's running bill with one seller, which `hire` creates. Any number of calls may run on it at once.
+    """A buyer's running bill with one seller. `hire` creates the tab, and any number of calls may use it at once.
 
     Attributes:
         listing: The behavior and its prices.
-        limit: The most ticks to pay.
+        limit: The maximum number of ticks that the buyer will pay on this tab.
     """
 
     def __init__(self, speaker: Speaker, listing: Listing, limit: int, payments: Payments | None) -> None:
@@ -112,7 +115,7 @@ class Tab:
 
     @property
     def paid(self) -> int:
-        """The ticks that were paid so far. After the block of `hire`, this is the whole bill."""
+        """The number of ticks paid so far. After the ``async with hire(...)`` block, this is the whole bill."""
         return sum(tab.payment.total for tab in self._tabs.values())
 
     @overload
@@ -144,8 +147,9 @@ class Tab:
         timeout_s: float | None = None,
         budget: str = "",
     ) -> TabAnswer[Any]:
-        """Request a streaming reply, with the arguments of `Node.stream`. A caller that leaves early pays for the parts
-        that it has read.
+        """Request a streaming reply. The arguments have the same meaning as in `Node.stream`.
+
+        A caller that stops reading early pays for the parts that it has read.
 
         Raises:
             BudgetExceeded: The next part would exceed the limit. That part is neither returned nor paid.
@@ -171,7 +175,7 @@ class Tab:
         self, what: Endpoint[Q, R], reply: Q, *, timeout_s: float | None = None, budget: str = ""
     ) -> R: ...
     async def request(self, what: Any, reply: Any = None, *, timeout_s: float | None = None, budget: str = "") -> Any:
-        """Call a behavior that has one reply. Without `timeout_s`, the call waits as long as the seller is alive.
+        """Call a behavior that sends a single reply. Without `timeout_s`, wait as long as the seller is alive.
 
         Raises:
             SchemaMismatch: The behavior streams its reply.
@@ -337,7 +341,7 @@ class TabAnswer(Generic[R]):
 
     @property
     def id(self) -> str:
-        """The request's id, for ``agentbus why``."""
+        """The request's id. Pass it to the command ``agentbus why`` to trace the request."""
         return "" if self._answer is None else self._answer.id
 
     async def __aenter__(self) -> Self:

@@ -1,4 +1,8 @@
-"""A tamper-evident, append-only audit log, with a Merkle tree, signed checkpoints, witnesses and offline audits.
+"""A tamper-evident, append-only audit log that can be audited offline. The log hashes its records into a Merkle tree. A
+*checkpoint* states the number of records and the tree's root hash, and is signed in a text format called a *note*.
+*Witnesses* are agents that add their own signatures to a checkpoint, or *cosign* it. In storage, a *bundle* is a file
+of up to 256 records, a *tile* is a file of up to 256 hashes, and the *journal* holds the records that no checkpoint
+covers yet.
 
 The escrow ledger, which holds money, is in `agentbus.market`.
 

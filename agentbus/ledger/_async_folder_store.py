@@ -16,10 +16,12 @@ from ._merkle_tiles import MAX_ENTRY, File, place_of
 class Folder:
     """Stores a log in a folder on a local disk.
 
+    Pass the store to a `Ledger` or a `Witness`, which calls the store's methods for you.
+
     Args:
         path: The folder, which is created if it is missing.
-        sync: Whether to wait until data is on disk. Without syncing, a power failure can lose or damage data, but a
-            killed process cannot.
+        sync: Whether each write waits until the data is on disk. With False, a power failure can lose or damage data,
+            but killing the process cannot.
     """
 
     def __init__(self, path: str | os.PathLike[str], *, sync: bool = True) -> None:
@@ -28,58 +30,64 @@ class Folder:
 
     @property
     def torn(self) -> int:
-        """See `Store`."""
+        """The number of bytes that were cut from the end of the journal because a write had been interrupted."""
         return self._disk.torn
 
     async def open(self, transport: Transport | None = None, realm: str = "") -> None:
-        """See `Files`."""
+        """Lock the folder for this process. Raises `LedgerInvalid` if another process has locked it."""
         await asyncio.to_thread(self._disk.open)
 
     async def close(self) -> None:
-        """See `Files`."""
+        """Wait for running writes, and unlock the folder."""
         await asyncio.to_thread(self._disk.close)
 
     async def read(self, path: str) -> bytes | None:
-        """See `Files`."""
+        """Return the content of a file, or None if the file is missing."""
         return await asyncio.to_thread(self._disk.read, path)
 
     async def write(self, files: Sequence[File]) -> None:
-        """See `Files`."""
+        """Write or replace files in order. Each file is durable before the next is written. Raises `StorageFailed`."""
         await asyncio.to_thread(self._disk.write, files)
 
     async def put(self, files: Sequence[File]) -> None:
-        """See `Store`."""
+        """Write or replace files. They are durable only after `settle` has returned. Raises `StorageFailed`."""
         await asyncio.to_thread(self._disk.put, files)
 
     async def settle(self) -> None:
-        """See `Store`."""
+        """Wait until all files from `put` are durable. After `StorageFailed`, pass all of them to `put` again."""
         await asyncio.to_thread(self._disk.settle)
 
     async def remove(self, paths: Iterable[str]) -> None:
-        """See `Store`."""
+        """Delete files. Missing files are ignored."""
         await asyncio.to_thread(self._disk.remove, list(paths))
 
     async def partials(self) -> list[str]:
-        """See `LogStore`. The result includes temporary files that a killed writer has left behind."""
+        """Return the paths of all tiles and bundles that are not full.
+
+        The result also includes temporary files that a killed writer has left behind.
+        """
         paths = await asyncio.to_thread(self._disk.paths)
         return [path for path in paths if path.endswith(TEMPORARY) or (place_of(path) and ".p/" in path)]
 
     async def beside(self, kind: str) -> list[str]:
-        """Return the paths of the files of one kind that are stored beside the log."""
+        """Return the paths of the extra files that are stored with the log and end in ``.{kind}.pb``."""
         return [path for path in await asyncio.to_thread(self._disk.paths) if path.endswith(f".{kind}{BESIDE}")]
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
-        """See `Store`."""
+        """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
         await asyncio.to_thread(self._disk.append, first, entries)
 
     async def journal(self) -> list[Batch]:
-        """See `Store`."""
+        """Return the journal's batches of records in order.
+
+        An incomplete batch at the end is cut off. Any other damage raises `LedgerInvalid`.
+        """
         return await asyncio.to_thread(self._disk.journal)
 
     async def turn_journal(self) -> None:
-        """See `Store`."""
+        """Start a new journal file, so that `drop_journal` can delete the earlier records separately."""
         await asyncio.to_thread(self._disk.turn_journal)
 
     async def drop_journal(self, before: int) -> None:
-        """See `Store`."""
+        """Delete the journal files whose first record has an index below `before`."""
         await asyncio.to_thread(self._disk.drop_journal, before)

@@ -26,7 +26,7 @@ class Finding:
 
     Attributes:
         text: A readable description.
-        index: The first doubtful record; None if no record is affected.
+        index: The index of the first record that the fault puts in doubt, or None if no record is affected.
         path: The affected file, or empty if the fault is not in a single file.
         hash: The index of the affected hash in a tile, or None.
     """
@@ -52,11 +52,16 @@ class Reader:
         self._shared = lru_cache(KEPT_NODES)(self._fold)
 
     def place(self, level: int, number: int) -> TileAddress:
-        """Return the address of a tile or bundle, with the width that it has at this log size."""
+        """Return the address of a tile or bundle, which includes its number of entries at this log size.
+
+        `level` is the level of a tile, or -1 for a bundle.
+        """
         return TileAddress(level, number, min(WIDTH, (self.size >> HEIGHT * max(level, 0)) - number * WIDTH))
 
     def find(self, place: TileAddress) -> tuple[TileAddress, bytes]:
-        """Return the actual address and the content of a tile or bundle. One at the right edge may have grown.
+        """Read the tile or bundle at the address `place`, and return its actual address and its content.
+
+        The actual address can differ from `place`, because a file that was not full may have grown since.
 
         Raises:
             LedgerInvalid: It is missing, or can't be read.
@@ -85,8 +90,10 @@ class Reader:
             yield place._replace(width=WIDTH)
 
     def bundle(self, number: int) -> tuple[list[bytes], bool]:
-        """Return a bundle's readable records, and whether they are complete. Raises `LedgerInvalid` if it is
-        missing."""
+        """Return the records that can be read from a bundle, and whether the bundle is complete.
+
+        Raises `LedgerInvalid` if the bundle is missing.
+        """
         place = self.place(BUNDLE, number)
         found, content = self.find(place)
         entries, whole = split_bundle(content)
@@ -110,7 +117,10 @@ class Reader:
         return entries[index % WIDTH]
 
     def records(self, first: int = 0) -> Iterator[tuple[int, bytes]]:
-        """Yield the records from `first` with their indexes. Raises `LedgerInvalid` at an incomplete record."""
+        """Yield ``(index, record)`` pairs, starting at index `first`.
+
+        Raises `LedgerInvalid` at an incomplete record.
+        """
         for number in range(first // WIDTH, -(-self.size // WIDTH)):
             entries, whole = self.bundle(number)
             for index, entry in enumerate(entries, number * WIDTH):
@@ -121,13 +131,13 @@ class Reader:
                 raise LedgerInvalid(f"record {index} is cut off", index=index)
 
     def prove_inclusion(self, index: int, size: int) -> list[bytes]:
-        """The proof that record `index` is in the tree of `size`."""
+        """Return the proof that record `index` is in the Merkle tree of the first `size` records."""
         if not 0 <= index < size <= self.size:
             raise LedgerInvalid(f"no record {index} among the first {size} of {self.size}", index=index)
         return self._hashes(inclusion_ranges(index, size))
 
     def prove_consistency(self, old: int, new: int) -> list[bytes]:
-        """Return the proof that the tree of size `old` is a prefix of the tree of size `new`."""
+        """Return the proof that the tree of the first `new` records extends the tree of the first `old` records."""
         if not 0 <= old <= new <= self.size:
             raise LedgerInvalid(f"no {old} records among the first {new} of {self.size}")
         return self._hashes(consistency_ranges(old, new))

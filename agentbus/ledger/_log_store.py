@@ -118,20 +118,24 @@ class LogStore(Files, Protocol):
 
 
 class InBucket:
-    """Stores a log in a key-value bucket of the transport, which is JetStream on NATS.
+    """Stores a log in a key-value bucket on the broker. On NATS, JetStream provides the bucket.
 
-    A second writer fails at its first record, because each record is created once under its number.
+    If a second process writes to the same log, its first write of a record fails, because each record number can be
+    created only once.
 
     Args:
         name: The bucket's name.
-        under: The first token of all keys, so that several logs can share a bucket. In a realm with identities, agents
-            may write only under their own names, so use the name of the agent that keeps the log.
+        under: A prefix for all keys of this log, so that several logs can share a bucket. In a realm with identities,
+            an agent may write only keys that start with its own name, so pass the name of the agent that keeps the log.
         replicas: The number of replicas in a cluster, from 1 to 5.
         max_bytes: The largest size of the bucket; -1 for no limit.
     """
 
     torn = 0
-    """The broker stores a value whole or not at all."""
+    """The number of bytes that an interrupted write has left in the journal.
+
+    It is always 0, because the broker stores a value whole or not at all.
+    """
 
     def __init__(self, name: str, *, under: str = "", replicas: int = ONE, max_bytes: int = MAX_BYTES) -> None:
         self.max_entry = MAX_ENTRY
@@ -142,7 +146,7 @@ class InBucket:
         self._opened: Bucket | None = None
 
     async def open(self, transport: Transport, realm: str) -> None:
-        """See `Files`."""
+        """Open the bucket with the agent's transport and realm."""
         hub = await hub_of(transport, realm)
         self._opened = await Bucket.open(
             transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes, site=hub
@@ -150,7 +154,7 @@ class InBucket:
         self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # A full bundle must fit into one value.
 
     async def close(self) -> None:
-        """See `Files`."""
+        """Close the store."""
         self._opened = None
 
     @property
@@ -160,38 +164,38 @@ class InBucket:
         return self._opened
 
     async def read(self, path: str) -> bytes | None:
-        """See `Files`."""
+        """Return the content of a file, or None if the file is missing."""
         entry = await self._bucket.get(self._under + path)
         return None if entry is None else entry.value
 
     async def write(self, files: Sequence[File]) -> None:
-        """See `Files`."""
+        """Write or replace files in order. Each file is durable before the next is written. Raises `StorageFailed`."""
         for path, content in files:
             await self._bucket.put(self._under + path, content)
 
     async def put(self, files: Sequence[File]) -> None:
-        """See `LogStore`."""
+        """Write or replace files, exactly as `write` does."""
         await self.write(files)
 
     async def settle(self) -> None:
         """Do nothing, because `put` already makes each file durable."""
 
     async def remove(self, paths: Iterable[str]) -> None:
-        """See `LogStore`."""
+        """Delete files. Missing files are ignored."""
         for path in paths:
             await self._bucket.purge(self._under + path)
 
     async def partials(self) -> list[str]:
-        """See `LogStore`."""
+        """Return the paths of all tiles and bundles that are not full."""
         found = await self._bucket.keys(f"{self._under}*.*")  # Only the path of a partial tile contains a dot.
         return [key.removeprefix(self._under) for key in found]
 
     async def beside(self, kind: str) -> list[str]:
-        """Return the paths of the files of one kind that are stored beside the log."""
+        """Return the paths of the extra files that are stored with the log and end in ``.{kind}.pb``."""
         return [key.removeprefix(self._under) for key in await self._bucket.keys(f"{self._under}*.{kind}{BESIDE}")]
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
-        """See `LogStore`."""
+        """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
         room = self._bucket.max_value
         batch: list[bytes] = []
         length, begin = 0, first
@@ -217,7 +221,7 @@ class InBucket:
                 ) from None
 
     async def journal(self) -> list[Batch]:
-        """See `LogStore`."""
+        """Return the journal's batches of records in order."""
         batches: list[Batch] = []
         start = self._under + JOURNAL
         for entry in await self._bucket.entries(f"{self._under}*"):
@@ -226,10 +230,10 @@ class InBucket:
         return sorted(batches)
 
     async def turn_journal(self) -> None:
-        """See `LogStore`."""
+        """Do nothing, because each batch of the journal has its own key and can already be deleted separately."""
 
     async def drop_journal(self, before: int) -> None:
-        """See `LogStore`."""
+        """Delete the journal's batches whose first record has an index below `before`."""
         start = self._under + JOURNAL
         end = f"{start}{before:020}"
         for key in await self._bucket.keys(f"{self._under}*"):

@@ -38,12 +38,14 @@ class Report:
 
     Attributes:
         checkpoint: The checkpoint in the log's folder; None if there is none yet, or it can't be read.
-        findings: The faults; empty for an unaltered log.
-        pending: Records in the journal that no checkpoint covers yet. In its first second a log has no checkpoint at
-            all.
-        agreed: The size of the largest checkpoint with which the log agrees, among those given and the witnessed one in
-            its folder; 0 without one.
-        witnessed: Equal to `agreed` if cosignatures were verified, and otherwise 0.
+        findings: The faults that the audit has found. It is empty for an unaltered log.
+        pending: The number of records in the journal that no checkpoint covers yet. A new log has no checkpoint at all
+            during its first second.
+        agreed: The number of records in the largest checkpoint that matches the log, or 0 if there is no such
+            checkpoint. The audit compares the log with the `checkpoints` that you pass to `verify`, and with the
+            cosigned checkpoint in the log's folder.
+        witnessed: The same number as `agreed` if you passed witnesses' keys to `verify`, so that their signatures were
+            verified. Otherwise it is 0.
     """
 
     checkpoint: Checkpoint | None
@@ -59,22 +61,24 @@ class Report:
 
     @property
     def first_broken(self) -> int | None:
-        """The index of the first doubtful record, or None."""
+        """The index of the first record that a finding puts in doubt, or None."""
         return min((finding.index for finding in self.findings if finding.index is not None), default=None)
 
 
 def verify(
     folder: Path, keys: Iterable[Key] = (), checkpoints: Sequence[bytes] = (), *, quorum: int | None = None
 ) -> Report:
-    """Audits the log in a folder; it may be growing meanwhile.
+    """Audit the log in a folder, and return a `Report`. The log's writer may keep appending during the audit.
 
     Args:
         folder: The log's folder.
         keys: The log's key (of type `NOTE`), and its witnesses' keys (of type `COSIGNATURE`). Without the log's key no
             signature is verified, so anybody may have rewritten the files.
-        checkpoints: Notes that witnesses hold of this log.
-        quorum: How many witnesses must have cosigned the witnessed checkpoint in the folder; by default all whose keys
-            are given. A checkpoint in `checkpoints` needs at least one.
+        checkpoints: Signed notes of this log that you got from its witnesses, for example with `Witness.held`. The
+            audit checks that the log matches them.
+        quorum: The number of witnesses that must have signed the cosigned checkpoint that is stored in the folder. The
+            default is all witnesses whose keys are in `keys`. A note in `checkpoints` needs the signature of only one
+            of these witnesses.
     """
     return _Audit(folder, list(keys), quorum).run(checkpoints)
 
@@ -290,7 +294,7 @@ async def download(store: Files, folder: Path) -> Checkpoint:
     """Copies a log, up to its newest checkpoint, into an empty folder. Nothing is verified; call `verify` afterwards.
 
     Args:
-        store: The log's open store. Its writer may continue meanwhile.
+        store: The log's store, which must already be open. The log's writer may keep appending during the download.
         folder: The destination; created if it is missing.
 
     Raises:

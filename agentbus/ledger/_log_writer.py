@@ -35,12 +35,12 @@ class Log:
     """An append-only Merkle log with a single writer.
 
     Args:
-        store: The log's open store.
-        signer: The log's key; its name is the log's origin.
+        store: The log's store, which must already be open.
+        signer: The key that signs the log. The key's name becomes the log's name, `origin`.
 
     Attributes:
-        checkpoint: The newest checkpoint; None before the first.
-        note: The signed note with the checkpoint.
+        checkpoint: The newest checkpoint, or None if the log has no checkpoint yet.
+        note: The signed note that contains the newest checkpoint.
         mended: Whether tiles had to be rebuilt when the log was opened.
     """
 
@@ -78,7 +78,8 @@ class Log:
     async def open(self) -> None:
         """Open the log at its last checkpoint, and add the later records from the journal.
 
-        Missing or damaged tiles at the right edge are rebuilt if the records match the checkpoint's root.
+        The last tiles of the tree are usually not full yet. If they are missing or damaged, they are rebuilt from the
+        records, provided that the records match the checkpoint's root hash.
 
         Raises:
             LedgerInvalid: The store holds another log, or is damaged.
@@ -143,7 +144,7 @@ class Log:
     # -- appending -----------------------------------------------------------------------------------------------------
 
     async def append(self, entries: Sequence[bytes]) -> int:
-        """Append records, and return the index of the first when all are durable.
+        """Append records, wait until all of them are durable, and return the index of the first record.
 
         Raises:
             StorageFailed: The records may not be durable. Call again with exactly the same records.
@@ -178,7 +179,9 @@ class Log:
                 self._put.update(filled)
 
     async def seal(self) -> Note:
-        """Writes tiles and a checkpoint of all records so far; returns its note. Without new records it writes nothing.
+        """Write the tiles and a checkpoint for all records so far, and return the checkpoint's signed note.
+
+        Nothing is written if no records were added since the last checkpoint.
 
         Raises:
             StorageFailed: Writing failed, and the call can be repeated.
@@ -256,13 +259,16 @@ class Log:
     # -- proofs --------------------------------------------------------------------------------------------------------
 
     async def prove_inclusion(self, index: int, size: int) -> list[bytes]:
-        """The proof that record `index` is in the tree of `size`, at most ceil(log2(size)) hashes."""
+        """Return the proof that record `index` is in the Merkle tree of the first `size` records.
+
+        The proof has at most ceil(log2(size)) hashes.
+        """
         if not 0 <= index < size <= self.size:
             raise LedgerInvalid(f"no record {index} among the first {size} of {self.size}", index=index)
         return await self._hashes(inclusion_ranges(index, size))
 
     async def prove_consistency(self, old: int, new: int) -> list[bytes]:
-        """Return the proof that the tree of size `old` is a prefix of the tree of size `new`."""
+        """Return the proof that the tree of the first `new` records extends the tree of the first `old` records."""
         if not 0 <= old <= new <= self.size:
             raise LedgerInvalid(f"no {old} records among the first {new} of {self.size}")
         return await self._hashes(consistency_ranges(old, new))

@@ -132,7 +132,10 @@ def range_hash(begin: int, end: int, node: Node) -> bytes:
 
 
 def verify_inclusion(leaf: bytes, index: int, size: int, proof: Sequence[bytes], root: bytes) -> bool:
-    """Whether the proof leads from the leaf's hash to the root (RFC 9162, 2.1.3.2)."""
+    """Return whether `proof` shows that a record is in a log, at position `index` (RFC 9162, section 2.1.3.2).
+
+    `leaf` is the record's `leaf_hash`. `size` and `root` come from a checkpoint of the log.
+    """
     if not 0 <= index < size or not _are_hashes(leaf, root, *proof):
         return False
     # `at` is the node's index on its level, and `last` is the index of the level's last node. A right child has its

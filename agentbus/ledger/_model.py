@@ -9,7 +9,11 @@ from ..errors import ConfigurationError
 
 
 class Kind(StrEnum):
-    """The kind of event."""
+    """The kind of event that a `Record` describes.
+
+    `SENT` and `RECEIVED` describe messages, `DECIDED` a decision, and `DONE` the end of a handler. `LOST` reports that
+    records were dropped because too many were waiting to be written.
+    """
 
     SENT = "sent"
     RECEIVED = "received"
@@ -20,7 +24,11 @@ class Kind(StrEnum):
 
 
 class Keep(StrEnum):
-    """How much of a payload a record holds."""
+    """How much of a message's payload a record holds.
+
+    `WHOLE` stores the payload's bytes, and `DIGEST` stores its SHA-256 hash. `FACTS` stores only metadata, such as the
+    agent, the time, the subject, the type and the payload's size. With `NOTHING`, no record is written.
+    """
 
     WHOLE = "whole"
     """The payload's bytes."""
@@ -40,19 +48,20 @@ class Record:
         at_us: Microseconds since 1970, by the writer's clock.
         kind: The kind of event.
         agent: The agent that the event concerns.
-        node: Its node.
-        peer: The other side of an exchange; empty if it is not known.
-        subject: The message's subject, or the subject of a decision.
+        node: The node that hosts the agent.
+        peer: The other party, such as the sender of a received message. It is empty if the party is not known.
+        subject: The message's subject (its NATS address). For a decision about a job, it is the job's id.
         type: The payload's full protobuf name, or another name if the payload is not a message.
-        message_id: ``sender:epoch:sequence``.
+        message_id: The message's id, in the form ``sender:epoch:sequence``.
         size: The payload's size in bytes.
-        digest: SHA-256 of the payload; empty where a rule keeps it out.
-        payload: Its bytes, if a rule keeps them.
-        outcome: The name of an error's type; empty for success.
-        cause: The id of the message whose handler sent this one; for a reply, the request's id. It lacks the sender's
-            name, ``:epoch:sequence``, if the request was not recorded. Empty for a first message, and in records of
-            earlier versions.
-        first: The id of the first message of the chain, if there is a cause and it is known.
+        digest: The SHA-256 hash of the payload. It is empty if the log's rules do not allow storing the hash.
+        payload: The payload's bytes, if the log's rules store them.
+        outcome: The name of the error's type if the event was a failure. It is empty after a success.
+        cause: The id of the message whose handler sent this message. For a reply, it is the id of the request. If that
+            request was not recorded, the id lacks the sender's name and has the form ``:epoch:sequence``. The field is
+            empty if no other message caused this message, and in records that earlier versions of agentbus wrote.
+        first: The id of the message that started the chain of causes. It is set only if this message has a `cause` and
+            the start of the chain is known.
     """
 
     at_us: int
@@ -79,10 +88,13 @@ class LedgerConfig:
         queue: The number of records that may wait to be written. Further records are lost, and their count is logged.
         batch: The number of records that are written together. Encoding and hashing them blocks the event loop for
             about 10 us each.
-        whole: For a payload with more bytes than this, only the digest is stored.
-        quorum: The number of cosignatures that make a checkpoint witnessed. With 0, all witnesses must cosign.
+        whole: The size in bytes of the largest payload that is stored whole. For a larger payload, only the digest is
+            stored.
+        quorum: The number of witnesses that must cosign a checkpoint before it counts as *witnessed*. With 0, all
+            witnesses must cosign.
         cosign_s: Seconds that a witness has to answer.
-        append_s: Seconds that `Ledger.append` waits for its record to be written, and `Ledger.cosigned` for the quorum.
+        append_s: Seconds that `Ledger.append` waits for its record to be written. `Ledger.cosigned` waits equally long
+            for the witnesses' signatures.
         retry_s: Seconds to wait after a failed write.
     """
 

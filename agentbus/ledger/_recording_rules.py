@@ -32,12 +32,12 @@ def _check_type(name: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """Sets how much is recorded of the messages that match.
+    """Selects messages by type, subject and kind, and sets how much of each selected message is recorded.
 
     Attributes:
         keep: How much to record.
-        type: A type's full name, or a prefix followed by ``*``.
-        subject: A subject pattern. The default matches any subject.
+        type: The message types to match. Give a type's full name, or a prefix followed by ``*``.
+        subject: A pattern for the message's subject, which is its NATS address. The default matches any subject.
         kinds: The kinds of records to which the rule applies.
     """
 
@@ -51,7 +51,7 @@ class Rule:
         _check_type(self.type)
 
     def fits(self, kind: Kind, subject: str, type_name: str) -> bool:
-        """Return whether the rule matches such a record."""
+        """Return whether the rule matches a record with this kind, subject and type."""
         return (
             kind in self.kinds
             and _names(self.type, type_name)
@@ -83,18 +83,23 @@ DEFAULT = (
     Rule(type=f"{WIRE}*", keep=Keep.NOTHING),
     Rule(keep=Keep.DIGEST),
 )
-"""The default rules. They record the complete payloads of decisions (by bidders, healers and people), conversations,
-agreements and escrow replies, and only the facts of calls to other agents' tools. They skip all other messages of
-agentbus itself, and record a digest of everything else."""
+"""The default rules for what a `Ledger` records.
+
+They record the complete payloads of conversations, agreements, escrow replies, and decisions that bidders, healers or
+people have made. For calls to other agents' tools, they record only metadata (`Keep.FACTS`). They skip all other
+messages that agentbus itself defines. For every remaining message, they record the SHA-256 digest of the payload.
+"""
 
 
 class Rules:
-    """The rules of one log.
+    """The rules that decide what one log records.
 
     Args:
-        rules: The first matching rule decides. A message that matches no rule is not recorded.
-        secrets: Types (full names, or prefixes followed by ``*``) whose payload is never stored, whatever the rules
-            say, not even as a digest, which would confirm a guess.
+        rules: The rules, in order. The first rule that matches a message decides how much is recorded. A message that
+            matches no rule is not recorded.
+        secrets: The message types whose payloads are never stored, regardless of `rules`. Give full type names, or
+            prefixes followed by ``*``. Not even a digest is stored, because a digest would let a reader confirm a guess
+            of the payload.
     """
 
     def __init__(self, rules: Sequence[Rule] = DEFAULT, *, secrets: Iterable[str] = ()) -> None:
@@ -103,7 +108,7 @@ class Rules:
         self._known: dict[tuple[Kind, str, str], Keep] = {}
 
     def keep(self, kind: Kind, subject: str, type_name: str) -> Keep:
-        """How much is recorded of such a message."""
+        """Return how much is recorded of a message with this kind, subject and type."""
         what = (kind, subject, type_name)
         known = self._known.get(what)
         if known is None:

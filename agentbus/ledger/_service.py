@@ -46,25 +46,28 @@ STOP_S = 1.5
 
 
 class Ledger(Agent):
-    """Keeps an audit log of its node: append-only, and tamper-evident.
+    """An agent that keeps an append-only, tamper-evident audit log of the events on its node.
 
     Args:
         store: The storage for the log's files, a `Folder` or `InBucket`.
-        signer: The log's key; its name is the log's origin, such as ``example.org/fleet/node-1``.
-        witnesses: Maps the name of each cosigning agent to its cosignature key. With ``witnesses={}``, the owner of the
-            log's key can rewrite the log unnoticed.
-        rules: What is recorded.
+        signer: The key that signs the log. The key's name becomes the log's name (its *origin*), such as
+            ``example.org/fleet/node-1``.
+        witnesses: Maps the name of each `Witness` agent to its public key, ``Key.of(witness_signer, COSIGNATURE)``.
+            With ``witnesses={}``, the owner of the log's key can rewrite the log unnoticed.
+        rules: The rules that decide what is recorded. By default, the rules in `DEFAULT` apply.
         config: The settings.
-        hear: Whether to record the messages that the node sends, and its decisions about jobs.
-        clock: Seconds since 1970.
+        hear: Whether to record the messages that the node sends, and the node's decisions about jobs.
+        clock: A function that returns the time in seconds since 1970.
 
     Attributes:
-        log: The log itself.
-        refused: Witnesses that refuse this log, and why.
-        broken: The error if another process has taken the log, so that this agent writes no more.
+        log: The underlying `Log`.
+        refused: Maps the name of each witness that refuses to cosign this log to the reason, an `Outcome`.
+        broken: None, unless another process has taken over the log. In that case, this attribute holds the error, and
+            the agent writes no more records.
 
     Raises:
-        ConfigurationError: The quorum exceeds the number of witnesses, or a witness's key is not a cosignature key.
+        ConfigurationError: `config.quorum` exceeds the number of witnesses, or a witness's key is not of the kind
+            `COSIGNATURE`.
     """
 
     __agentbus_singleton__ = "an audit log has one writer"
@@ -137,7 +140,7 @@ class Ledger(Agent):
         return len(present._intake) + present._in_hand
 
     def put(self, record: Record, payload: bytes = b"") -> bool:
-        """Adds a record, which is written soon. Returns whether the rules record it at all.
+        """Queue a record for writing, without waiting. Return False if the rules exclude it, and otherwise True.
 
         Args:
             record: The record. A time of 0 means now, and an empty node this one. Its size, digest and payload follow
@@ -157,7 +160,7 @@ class Ledger(Agent):
         return intake.put(record, payload, written)
 
     async def append(self, record: Record, payload: bytes = b"") -> int | None:
-        """Adds a record, and returns its number when it is durable; None if no rule records it.
+        """Add a record, wait until it is durable, and return its number. Return None if the rules exclude the record.
 
         Raises:
             Busy, LedgerInvalid, Closed: As in `put`.
@@ -181,9 +184,10 @@ class Ledger(Agent):
             raise self._late() from None
 
     async def cosigned(self, number: int) -> Note:
-        """Makes a checkpoint at once, and returns it as soon as the quorum of witnesses has cosigned it.
+        """Return a checkpoint that includes record `number` and that enough witnesses have cosigned.
 
-        If a witnessed checkpoint already includes the record, that checkpoint is returned.
+        If such a checkpoint already exists, it is returned. Otherwise, the ledger makes a checkpoint at once, and waits
+        until enough witnesses (see `LedgerConfig.quorum`) have cosigned it.
 
         Args:
             number: The number of a record, as `append` has returned it.
@@ -228,7 +232,7 @@ class Ledger(Agent):
         return DeadlineExceeded(f"not logged within {self.config.append_s:g} s: {why}; {self.waiting} records wait")
 
     def records(self) -> Middleware:
-        """Return a middleware that records the messages that handlers receive, and their results.
+        """Return a middleware that records each message that a handler receives, and whether the handler succeeded.
 
         Use it as ``Node(middleware=[ledger.records()])``, or on a single behavior.
         """

@@ -27,12 +27,12 @@ _DASH = "\u2014 "
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """A log's signed state at one size.
+    """The state of a log at the moment when it had `size` records. The log signs this state in a `Note`.
 
     Attributes:
         origin: The log's name.
         size: The number of records.
-        root: The root of the tree over them.
+        root: The root hash of the Merkle tree of these records.
     """
 
     origin: str
@@ -41,7 +41,7 @@ class Checkpoint:
 
     @property
     def text(self) -> str:
-        """The signed text."""
+        """The checkpoint in the text form that is signed."""
         return f"{self.origin}\n{self.size}\n{b64encode(self.root).decode()}\n"
 
     @classmethod
@@ -86,7 +86,7 @@ class NoteSignature:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A signed note, which consists of text and its signatures.
+    """A signed note, which consists of text and its signatures. In an audit log, the text is a `Checkpoint`.
 
     Attributes:
         text: The signed text, which ends with a newline.
@@ -120,7 +120,10 @@ class Note:
         return Checkpoint.parse(self.text)
 
     def signed_by(self, key: Key) -> bool:
-        """Whether this key has signed it. Raises `LedgerInvalid` for a wrong signature under the key's name."""
+        """Return whether `key` has signed the note.
+
+        Raises `LedgerInvalid` if a signature line names this key but contains an invalid signature.
+        """
         lines = [signature for signature in self.signatures if signature.is_by(key)]
         for signature in lines:
             if not _verifies(key, self.text, signature.content):
@@ -148,10 +151,13 @@ def cosign(note: Note, signer: Signer, time_s: int) -> NoteSignature:
 
 
 def open_checkpoint(content: bytes, key: Key | None = None) -> tuple[Note, Checkpoint]:
-    """Reads a note that the log's key has signed, and its checkpoint. Without a key no signature is verified.
+    """Parse a signed note, verify its signature with the log's `key`, and return the `Note` and its `Checkpoint`.
+
+    Without `key`, no signature is verified.
 
     Raises:
-        LedgerInvalid: The content is not a note with a checkpoint, has another origin, or is not signed by the key.
+        LedgerInvalid: The content is not a note with a checkpoint, belongs to a log whose name is not `key.name`, or is
+            not signed by the key.
     """
     note = Note.parse(content)
     checkpoint = note.checkpoint
@@ -163,7 +169,10 @@ def open_checkpoint(content: bytes, key: Key | None = None) -> tuple[Note, Check
 
 
 def is_fork(one: bytes, other: bytes, key: Key) -> bool:
-    """Return whether two notes prove a fork: the log's key has signed both, with the same size and different roots.
+    """Return whether two notes prove a *fork*, which means that the log has two conflicting versions.
+
+    The notes prove a fork if the log's key has signed both, and their checkpoints have the same size but different root
+    hashes.
 
     Raises `LedgerInvalid` if a note does not belong to the log.
     """

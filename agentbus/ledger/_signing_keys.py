@@ -19,9 +19,9 @@ from typing import Protocol
 from ..errors import ConfigurationError
 
 NOTE = 1
-"""The type of a key that signs notes."""
+"""The `Key.kind` of a key with which a log signs its own checkpoints."""
 COSIGNATURE = 4
-"""The type of a key that cosigns checkpoints, as a witness."""
+"""The `Key.kind` of a key with which a witness cosigns checkpoints."""
 PUBLIC_BYTES = 32
 SIGNATURE_BYTES = 64
 
@@ -32,7 +32,8 @@ class Signer(Protocol):
     """An object that signs with a private key.
 
     Attributes:
-        name: The key's name, which is a log's origin or a witness's name. It contains no spaces and no ``+``.
+        name: The key's name, which is the name of the log or witness that uses the key. It contains no spaces and no
+            ``+``.
         public: The Ed25519 public key, 32 bytes.
     """
 
@@ -47,12 +48,14 @@ class Signer(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Signing:
-    """A `Signer` for a key that another object holds, such as an identity's: ``Signing(origin, pair.key, pair.sign)``.
+    """A `Signer` that delegates to a key that another object holds.
+
+    For example, ``Signing(log_name, pair.key, pair.sign)`` signs with the key pair of an identity.
 
     Attributes:
         name: The key's name.
         public: The public key, 32 bytes.
-        sign: Returns the Ed25519 signature of bytes.
+        sign: A function that takes bytes and returns their Ed25519 signature.
     """
 
     name: str
@@ -70,7 +73,7 @@ class Ed25519:
 
     Args:
         name: The key's name.
-        seed: The private key, 32 bytes; by default a new one.
+        seed: The private key, 32 bytes. By default, a new key is generated.
     """
 
     __slots__ = ("_key", "name", "public")
@@ -94,12 +97,14 @@ class Ed25519:
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """A public key that verifies signatures, written ``name+id+base64`` (a *vkey*).
+    """A public key that verifies signatures.
+
+    ``str(key)`` has the form ``name+id+base64``, which is called a verifier key or *vkey*.
 
     Attributes:
         name: The signer's name.
         public: The public key, 32 bytes.
-        kind: `NOTE` or `COSIGNATURE`.
+        kind: `NOTE` for a log's key, or `COSIGNATURE` for a witness's key.
     """
 
     name: str
@@ -113,7 +118,7 @@ class Key:
 
     @classmethod
     def parse(cls, text: str) -> Key:
-        """Reads a key that `str` has written. Raises `ConfigurationError`."""
+        """Parse the string that ``str(key)`` returns. Raises `ConfigurationError`."""
         parts = text.strip().split("+", 2)
         try:
             name, key_id, content = parts

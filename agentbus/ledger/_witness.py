@@ -39,13 +39,13 @@ _EVIDENCE = (Outcome.FORK, Outcome.ROLLBACK, Outcome.INCONSISTENT)
 
 
 class Witness(Agent):
-    """Cosigns the checkpoints of logs.
+    """An agent that cosigns a log's checkpoint only if it extends the checkpoints that the agent has cosigned before.
 
     Args:
-        store: A `Folder` or `InBucket` for the witness's files, which nothing else uses.
+        store: A `Folder` or `InBucket` for the witness's files. Nothing else may use this store.
         signer: The witness's key, which must not sign anything else.
-        logs: The keys of the logs that it cosigns.
-        clock: Seconds since 1970.
+        logs: The public keys of the logs whose checkpoints the witness cosigns.
+        clock: A function that returns the time in seconds since 1970.
     """
 
     __agentbus_singleton__ = "each copy could cosign a different history"
@@ -65,11 +65,14 @@ class Witness(Agent):
         self._evidence: dict[tuple[str, Outcome, int], Evidence] = {}
 
     def held(self, origin: str) -> bytes | None:
-        """The newest cosigned checkpoint of a log, with the cosignature, for audits."""
+        """Return the newest note that this witness has cosigned for the log named `origin`, or None.
+
+        The note includes the witness's signature. To use it in an audit, pass it to `verify` in `checkpoints`.
+        """
         return self._cosigned.get(origin)
 
     def evidence(self, origin: str) -> list[Evidence]:
-        """Return the evidence of conflicting checkpoints, forks first."""
+        """Return the evidence of conflicting checkpoints for the log named `origin`. `Outcome.FORK` comes first."""
         found = [(_EVIDENCE.index(key[1]), key[2], one) for key, one in self._evidence.items() if key[0] == origin]
         return [one for _, _, one in sorted(found, key=lambda each: each[:2])]
 

@@ -1,8 +1,10 @@
-"""Auctions, an order book, assignments, task bundles, reputation, and an escrow ledger.
+"""Auctions, an order book, assignments, task bundles, reputation, and an escrow ledger. Each auction is a state machine
+without I/O. Its `handle` method takes an *event*, such as a bid. The method returns *effects*, such as the auction's
+result, and your code acts on them. A *lot* is an item that is auctioned. Amounts of money are whole numbers of *ticks*,
+the smallest unit of money (see `Ticks`).
 
-The mechanisms are state machines without I/O. `handle` takes an event and returns effects, and `next_deadline` returns
-the time of the next `Tick`. They need no clock, no random numbers and no network. Amounts are whole numbers of ticks
-(see `Ticks`). Only CBBA, which moves no money, uses floats.
+The state machines need no clock, no random numbers and no network. `next_deadline` returns the time of the next `Tick`
+event. Only `BundleAgent`, which moves no money, uses floats as amounts.
 
 * One lot: `first_price`, `vickrey` and `CommitReveal` take sealed bids, and `EnglishAuction` and `DutchAuction` take
   open bids. Each is a sale or, with `Side.LOWEST`, a procurement.

@@ -12,13 +12,18 @@ from ..wire.v1 import market_pb2 as wire
 from .agreements import Acceptance, Approval, Contest, Demand, Escrowed, Offer, Ruling, Usage
 
 Value = Demand | Offer | Acceptance | Escrowed | Usage | Approval | Contest | Ruling
+"""Any value of an agreement that `encode` and `decode` convert. See `agentbus.market.agreements`."""
 Message = (
     wire.Demand | wire.Offer | wire.Acceptance | wire.Escrowed | wire.Usage | wire.Approval | wire.Contest | wire.Ruling
 )
 
 
 def encode(value: Value) -> Message:
-    """The message for a value: the type of the same name in `agentbus.wire.v1.market_pb2`. Raises `SchemaMismatch`."""
+    """Convert a value of an agreement (see `Value`) to a protobuf message.
+
+    The message's type is the class of the same name in `agentbus.wire.v1.market_pb2`. Raises `SchemaMismatch` if the
+    value cannot be encoded.
+    """
     fields = {name: getattr(value, name) for name in type(value).__dataclass_fields__}
     try:
         return getattr(wire, type(value).__name__)(**fields)
@@ -45,7 +50,10 @@ def decode(message: wire.Ruling) -> Ruling: ...
 @overload
 def decode(message: Message) -> Value: ...
 def decode(message: Message) -> Value:
-    """The value of a message. Raises `SchemaMismatch` for a message of another kind."""
+    """Convert a protobuf message back to a value of an agreement (see `Value`). This is the inverse of `encode`.
+
+    Raises `SchemaMismatch` if the message's type is not one that agreements use.
+    """
     kind = _VALUES.get(type(message))
     if kind is None:
         raise SchemaMismatch(f"{type(message).__name__} is not a message of an agreement")

@@ -37,13 +37,14 @@ PATIENCE = 50
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Call:
-    """Effect of the auctioneer: ask a bidder without a lot for an offer.
+    """Effect of an `AssignmentAuctioneer`: send this request for an `Offer` to a bidder that has no lot.
 
     Attributes:
-        bidder: the bidder to call.
-        number: the number of the call; the offer repeats it.
-        epsilon: the least increment of an offer.
-        prices: the prices of all lots, in scaled units.
+        bidder: The number of the bidder that is asked.
+        number: The serial number of this call. The bidder copies it into its `Offer`.
+        epsilon: The minimum amount by which an offer must raise the price of a lot.
+        prices: The current prices of all lots, in scaled units. With n lots, a scaled unit is 1/(n + 1) of the unit of
+            the bidders' values.
     """
 
     bidder: int
@@ -54,7 +55,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """Event for the auctioneer: a bidder's answer to a call."""
+    """Event for an `AssignmentAuctioneer`: a bidder answers the `Call` with this `number` by bidding for a lot."""
 
     bidder: int
     number: int
@@ -67,11 +68,12 @@ class Offer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Assigned:
-    """The final effect, which is the result of the auction.
+    """The final effect of an `AssignmentAuctioneer`, which is the result of the auction.
 
     Attributes:
-        lots: The number of each bidder's lot.
-        prices: The final price of each lot in units of value. The prices are a dual solution to within 1/n.
+        lots: For each bidder, the index of the lot that the bidder has won.
+        prices: The final price of each lot, in the same unit as the bidders' values. With n lots, the prices solve the
+            dual of the assignment problem to within 1/n.
         offers: The number of valid offers.
     """
 
@@ -81,11 +83,12 @@ class Assigned:
 
 
 class AssignmentBidder:
-    """A bidder in an assignment auction. It knows its own values of the lots, and answers calls.
+    """A bidder in an assignment auction. It knows what each lot is worth to it, and answers the auctioneer's calls.
 
     Args:
-        number: The number of the bidder, starting at 0.
-        values: The value of each lot, as a sequence or numpy array of whole numbers, which may be negative.
+        number: The index that identifies this bidder, starting at 0.
+        values: What each lot is worth to this bidder. Pass a sequence or numpy array of whole numbers, which may be
+            negative.
     """
 
     def __init__(self, number: int, values: Sequence[int]) -> None:
@@ -95,11 +98,14 @@ class AssignmentBidder:
 
     @property
     def spread(self) -> int:
-        """The difference between its greatest and least value, in scaled units. It determines the first epsilon."""
+        """The difference between the bidder's highest and lowest value, in scaled units (see `Call.prices`).
+
+        The auctioneer derives its first minimum price increment, `Call.epsilon`, from the spread.
+        """
         return max(self._scaled) - min(self._scaled)
 
     def handle(self, call: Call, now: float) -> list[Offer]:
-        """Answers a call."""
+        """Return the bidder's `Offer` in answer to a `Call`."""
         nets = [value - price for value, price in zip(self._scaled, call.prices, strict=True)]
         best = max(nets)
         lot = nets.index(best)
@@ -113,16 +119,20 @@ class AssignmentBidder:
 
 
 class AssignmentAuctioneer:
-    """The auctioneer of an assignment auction. It tracks prices and owners, and calls the bidders without a lot.
+    """The auctioneer of an assignment auction, which gives each bidder one lot so that the total value is highest.
+
+    The auctioneer tracks the price and the current owner of each lot. It asks each bidder that has no lot for an offer,
+    with a `Call`. The auction runs in phases, and each phase has a smaller minimum price increment than the previous
+    phase.
 
     Args:
         n: The number of lots.
-        bidders: The number of bidders, at most and by default `n`. With fewer bidders there is only one phase, because
-            the unsold lots must keep the price 0.
-        spread: The largest `AssignmentBidder.spread`. A value that is too small costs time, but the result is still
-            optimal.
-        patience_s: The time after which a call is repeated. A bidder that never answers blocks the others, so set a
-            deadline of your own.
+        bidders: The number of bidders. The default is `n`, which is also the maximum. With fewer bidders than lots
+            there is only one phase, because the unsold lots must keep the price 0.
+        spread: The largest `AssignmentBidder.spread` among the bidders. If you pass too small a number, the auction
+            takes longer, but the result is still optimal.
+        patience_s: How long the auctioneer waits for an offer before it repeats the `Call`. A bidder that never answers
+            keeps the auction from ending, so enforce an overall deadline in your own code.
     """
 
     def __init__(self, n: int, *, bidders: int | None = None, spread: int = 0, patience_s: float = inf) -> None:
@@ -150,7 +160,7 @@ class AssignmentAuctioneer:
         return [self._call(bidder, now) for bidder in range(self.bidders)]
 
     def handle(self, event: Offer | Tick, now: float) -> list[Call | Assigned]:
-        """Handles an offer; returns the next calls, or the result."""
+        """Handle an `Offer` or a `Tick`. Return the next calls, or `Assigned` when the auction ends."""
         if self.outcome is not None:
             return []
         match event:
@@ -207,15 +217,16 @@ class AssignmentAuctioneer:
 
 
 def assign(values: Sequence[Sequence[int]], side: Side = Side.HIGHEST) -> list[int | None]:
-    """The best assignment of rows to columns, computed in this process.
+    """Assign lots to bidders so that the total is optimal, by running an assignment auction in this process.
 
     Args:
-        values: whole numbers, with a row for each bidder and a column for each lot; lists or a numpy array. Of n
-            bidders and m lots min(n, m) are matched.
-        side: `Side.HIGHEST` for the greatest sum of values, `Side.LOWEST` for the least sum of costs.
+        values: A matrix of whole numbers, as nested lists or a numpy array. It has a row for each bidder and a column
+            for each lot. With n bidders and m lots, min(n, m) bidders get one lot each.
+        side: `Side.HIGHEST` maximizes the sum of the chosen numbers. `Side.LOWEST` treats the numbers as costs, and
+            minimizes their sum.
 
     Returns:
-        The lot of each bidder, None for bidders without one.
+        For each bidder, the index of its lot, or None if the bidder gets no lot.
 
     Raises:
         ConfigurationError: rows of different lengths, or values that are not whole numbers.

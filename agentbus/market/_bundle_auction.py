@@ -32,13 +32,19 @@ MAX_TASKS = 10_000
 
 
 class Claim(NamedTuple):
-    """The winner of a task and its bid, as far as an agent knows. An empty `winner` means none."""
+    """The winner of a task and the winning bid, as far as one `BundleAgent` knows.
+
+    An empty `winner` means that the task has no winner.
+    """
 
     winner: str
     bid: float
 
     def beats(self, other: Claim) -> bool:
-        """Whether this bid wins against the other. Of equal bids, the first name in alphabetical order wins."""
+        """Return whether this claim wins against `other`.
+
+        If the bids are equal, the agent whose name comes first in alphabetical order wins.
+        """
         if not other.winner:
             return self.bid > other.bid
         return self.bid > other.bid or (self.bid == other.bid and self.winner < other.winner)
@@ -49,12 +55,13 @@ NOBODY = Claim("", 0.0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Beliefs:
-    """The message of an agent to its neighbours in a round.
+    """The message that a `BundleAgent` sends to its neighbours in each round.
 
     Attributes:
-        sender: the name of the agent.
-        claims: the winner of each task, as far as it knows. A missing task has no winner.
-        heard: the round of its newest information from each agent, itself included.
+        sender: The name of the sending agent.
+        claims: The winner of each task, as far as the sender knows. A task that is not listed has no winner.
+        heard: Shows how recent the sender's information is. It maps each agent, including the sender, to the latest
+            round from which the sender has that agent's information.
     """
 
     sender: str
@@ -63,33 +70,40 @@ class Beliefs:
 
 
 class Tell(NamedTuple):
-    """Effect: send `beliefs` to a neighbour."""
+    """Effect of a `BundleAgent`: send `beliefs` to the neighbour named `to`."""
 
     to: str
     beliefs: Beliefs
 
 
 class BundleAgent:
-    """One member of a team that shares tasks by CBBA.
+    """One member of a team that divides tasks among its members without an auctioneer.
+
+    The team uses the consensus-based bundle algorithm (CBBA; Choi, Brunet and How, 2009). In each round, an agent bids
+    for tasks and sends its neighbours the winning bids that it knows. An agent's *bundle* is the set of tasks that it
+    is currently winning.
 
     Args:
         name: A name that is unique in the team.
         tasks: The names of all tasks.
-        value: Returns the value of a path, which is a tuple of tasks in execution order. It must be deterministic. A
-            new task is inserted where it gains most. The agent bids only for finite gains above 0.
-        neighbours: The agents with which it exchanges messages. The team must be connected.
-        capacity: The maximum number of tasks in its bundle.
+        value: A deterministic function that takes a tuple of tasks in execution order, and returns what doing them is
+            worth to this agent. The agent inserts a new task at the position that raises this value most. It bids for
+            the task only if the increase is finite and above 0.
+        neighbours: The names of the agents with which this agent exchanges messages. Every member of the team must be
+            reachable through a chain of neighbours.
+        capacity: The maximum number of tasks in the agent's bundle.
         period_s: The time between rounds.
-        rounds: The number of rounds, after which the bundle is final. Without message loss, a team agrees within
-            ``min(tasks, agents * capacity) * diameter`` rounds (section VI of the paper), and usually much sooner. With
-            loss, multiply this by the number of attempts that a message needs.
-        now: The current time. Later calls must use the same clock.
+        rounds: The number of rounds to run. After the last round, the bundle is final. Without message loss, a team
+            agrees within ``min(tasks, agents * capacity) * diameter`` rounds (section VI of the CBBA paper), and
+            usually much sooner. The diameter is the number of hops between the two agents that are furthest apart. If
+            messages can be lost, multiply that bound by the number of attempts that it takes to deliver a message.
+        now: The current time. The `now` that you later pass to `handle` must come from the same clock.
 
     Attributes:
-        bundle: Its tasks in the order in which they were added.
+        bundle: The agent's tasks, in the order in which they were added.
         path: The same tasks in execution order.
         round: The number of rounds started.
-        changed: The last round in which any of its claims changed.
+        changed: The last round in which any entry of `claims` changed.
     """
 
     def __init__(
@@ -144,18 +158,19 @@ class BundleAgent:
 
     @property
     def done(self) -> bool:
-        """Whether its rounds are over."""
+        """Whether the agent has run all its rounds."""
         return self.round >= self.rounds
 
     @property
     def claims(self) -> Mapping[str, Claim]:
-        """The winner of each task, as far as it knows."""
+        """The winner of each task, as far as this agent knows."""
         return dict(self._claims)
 
     def settled(self, rounds: int) -> bool:
-        """Return whether nothing has changed for this many rounds.
+        """Return whether `claims` has stayed the same for the given number of rounds.
 
-        If `rounds` exceeds the team's diameter and the delay caused by lost messages, the result is final.
+        A result of True means that the bundle is final, provided that `rounds` exceeds the team's diameter plus the
+        delay that lost messages cause.
         """
         return self.round - self.changed >= rounds
 

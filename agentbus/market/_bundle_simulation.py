@@ -13,13 +13,14 @@ from ._model import Tick
 
 
 class Rounds:
-    """Simulates the network of a CBBA team by delivering its messages round by round.
+    """Simulates the network between a team of `BundleAgent` objects by delivering their messages round by round.
 
     Args:
         agents: The team.
         rng: The source of random numbers. The default is a new generator with seed 0.
         loss: The fraction of messages that are lost, 0 to 1.
-        delay: The longest random delay of a message in rounds. Later messages may overtake a delayed one.
+        delay: Each message is delayed by a random number of rounds, up to this maximum. Later messages may overtake a
+            delayed message.
 
     Attributes:
         messages: The number of messages sent.
@@ -37,7 +38,9 @@ class Rounds:
         self._flight: dict[int, list[tuple[str, Beliefs]]] = {}
 
     def run(self, most: int, quiet: int) -> bool:
-        """Run until nothing has changed for `quiet` rounds, and return whether all agents have settled.
+        """Run until no agent's claims have changed for `quiet` rounds, but for no more than `most` rounds.
+
+        Return True if the claims stopped changing within that limit.
 
         Args:
             most: The maximum number of rounds.

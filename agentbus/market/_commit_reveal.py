@@ -42,7 +42,9 @@ _DOMAIN = b"agentbus.market.bid.v1"
 
 
 def commitment(lot: str, bidder: str, amount: int, nonce: bytes) -> bytes:
-    """The digest that binds a bidder to an amount: SHA-256 over lot, bidder, amount and nonce, each with its length.
+    """Return the digest that a bidder sends in a `Commit`. It binds the bidder to an amount without disclosing it.
+
+    The digest is a SHA-256 hash of the lot, the bidder, the amount and the nonce, each prefixed with its length.
 
     Args:
         lot: the name of the lot.
@@ -51,7 +53,8 @@ def commitment(lot: str, bidder: str, amount: int, nonce: bytes) -> bytes:
         nonce: at least 16 random bytes (``secrets.token_bytes(32)``), new for each bid.
 
     Raises:
-        ConfigurationError: an invalid amount, a nonce that is too short or too long, or an argument of another type.
+        ConfigurationError: The amount is invalid, the nonce is too short or too long, or an argument has the wrong
+            type.
     """
     lot, bidder, amount = text("lot", lot), text("bidder", bidder), checked("amount", amount)
     if not _is_bytes(nonce):
@@ -71,13 +74,17 @@ def _is_bytes(given: object) -> bool:
 class CommitReveal:
     """A sealed-bid auction of one lot in which bidders first commit to their bids and then reveal them.
 
+    A commitment is a hash of the bid (see `commitment`), so not even the auctioneer can read a bid before it is
+    revealed.
+
     Args:
         lot: The name of the lot, which is part of each commitment.
         commits_until_s: The deadline for commitments.
         reveals_until_s: The deadline for reveals.
         side: Whether the highest or the lowest bid wins.
-        pricing: First or second price.
-        reserve: The worst amount that can win.
+        pricing: Whether the price is the winner's own bid (`Pricing.FIRST`) or the second-best bid (`Pricing.SECOND`).
+        reserve: The reserve price, which is the lowest bid that can win. With `Side.LOWEST`, it is the highest bid that
+            can win.
         max_bidders: The maximum number of bidders. Further bidders are refused.
     """
 
@@ -124,7 +131,7 @@ class CommitReveal:
         return effects
 
     def next_deadline(self) -> float | None:
-        """The time at which a `Tick` is due; None after the end."""
+        """Return the time at which to pass a `Tick` to `handle`, or None if the auction has ended."""
         if self.outcome is not None:
             return None
         return self.reveals_until_s if self._revealing else self.commits_until_s

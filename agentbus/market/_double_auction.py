@@ -40,14 +40,16 @@ class OrderSide(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """A limit order, and the event that places it.
+    """A limit order in a `DoubleAuction`. To place the order, pass it to `handle` as an event.
 
     Attributes:
-        order_id: An id that is unique among the orders in the book.
+        order_id: An id that is unique among the orders in the order book.
         trader: The owner of the order.
         side: Whether the order buys or sells.
-        price: The highest buying price or lowest selling price of one unit, in ticks.
-        quantity: The number of units, at least 1. For a resting order, this is the remaining quantity.
+        price: The limit for the price of one unit, in ticks. A buyer pays at most this price, and a seller accepts no
+            less.
+        quantity: The number of units, at least 1. For an order that is waiting in the order book, this is the quantity
+            that has not traded yet.
 
     Raises:
         ConfigurationError: The side is invalid.
@@ -67,12 +69,15 @@ class Order:
             object.__setattr__(self, "side", chosen(OrderSide, self.side, "side"))
 
     def meets(self, other: Order) -> bool:
-        """Whether the two prices allow a trade with an order of the other side."""
+        """Return whether this order's price allows a trade with `other`, which is an order on the opposite side."""
         return self.side.value * self.price >= self.side.value * other.price
 
 
 class OrderBook:
-    """The resting orders of buyers and sellers, by price and then by time. `DoubleAuction` matches them."""
+    """The buy and sell orders that are waiting for a trade, sorted by price and then by time of arrival.
+
+    `DoubleAuction` matches new orders against these orders.
+    """
 
     def __init__(self) -> None:
         self._orders: dict[str, Order] = {}
@@ -88,7 +93,7 @@ class OrderBook:
         return order_id in self._orders
 
     def get(self, order_id: str) -> Order | None:
-        """A waiting order, or None."""
+        """Return the waiting order with this id, or None."""
         return self._orders.get(order_id)
 
     def count(self, trader: str) -> int:
@@ -96,7 +101,7 @@ class OrderBook:
         return self._counts.get(trader, 0)
 
     def best(self, side: OrderSide) -> Order | None:
-        """The first order of a side, or None."""
+        """Return the buy or sell order that is next in line to trade, or None if that side has no orders."""
         prices = self._prices[side]
         if not prices:
             return None
@@ -110,14 +115,14 @@ class OrderBook:
                 yield self._orders[order_id]
 
     def depth(self, side: OrderSide) -> list[tuple[int, int]]:
-        """Each price of a side with the total quantity at it, the best price first."""
+        """Return a ``(price, total quantity)`` pair for each price on one side of the book, the best price first."""
         told: dict[int, int] = {}
         for order in self.orders(side):
             told[order.price] = told.get(order.price, 0) + order.quantity
         return list(told.items())
 
     def add(self, order: Order) -> None:
-        """Adds an order, behind the others of its price. The id must be new."""
+        """Add an order behind the other orders that have the same price. Its id must not be in the book yet."""
         level = self._levels.get((order.side, order.price))
         if level is None:
             level = self._levels[order.side, order.price] = OrderedDict()
@@ -127,7 +132,7 @@ class OrderBook:
         self._counts[order.trader] = self.count(order.trader) + 1
 
     def reduce(self, order_id: str, quantity: int) -> None:
-        """Reduces an order by a traded quantity. It keeps its place, or is removed when nothing is left."""
+        """Subtract a traded quantity from an order. The order keeps its place, or is removed if nothing is left."""
         order = self._orders[order_id]
         if quantity < order.quantity:
             self._orders[order_id] = replace(order, quantity=order.quantity - quantity)
@@ -175,11 +180,13 @@ class Trade:
     """Effect: two orders have traded.
 
     Attributes:
-        buyer, seller: The traders.
-        buy_id, sell_id: The ids of their orders.
-        price: The price of one unit in ticks, which is the price of the resting order.
+        buyer: The trader that buys.
+        seller: The trader that sells.
+        buy_id: The id of the buyer's order.
+        sell_id: The id of the seller's order.
+        price: The price of one unit in ticks. It is the price of the order that was already waiting in the order book.
         quantity: The number of units.
-        resting: The id of the order that was in the book.
+        resting: The id of the order that was already waiting in the order book.
     """
 
     buyer: str
@@ -193,13 +200,17 @@ class Trade:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rests:
-    """Effect: the rest of an order waits in the book."""
+    """Effect: the part of an order that could not trade at once now waits ("rests") in the order book."""
 
     order: Order
 
 
 class Why(Enum):
-    """The reason for a cancellation."""
+    """The reason why a `DoubleAuction` has cancelled an order.
+
+    `ASKED` means that the trader withdrew the order, and `SELF_TRADE` that the order would have traded with another
+    order of the same trader. `CLOSED` means that the market has closed, and `FULL` that the order book had no room.
+    """
 
     ASKED = "asked"
     SELF_TRADE = "self trade"
@@ -210,7 +221,7 @@ class Why(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cancelled:
-    """Effect: the rest of an order is cancelled."""
+    """Effect: the part of an order that has not traded yet is cancelled."""
 
     order: Order
     why: Why
@@ -220,12 +231,16 @@ DoubleAuctionEffect = Trade | Rests | Cancelled | Refusal
 
 
 class DoubleAuction:
-    """A continuous market for one good.
+    """A continuous market for one good, in which buy and sell orders trade as soon as their prices match.
+
+    An order that cannot trade at once waits in the order book (see `OrderBook`).
 
     Args:
-        closes_s: The time at which the market closes and cancels all resting orders, or None for never.
-        max_orders: The maximum number of orders in the book. A further order trades if it can, but does not rest.
-        max_per_trader: The maximum number of orders of one trader in the book.
+        closes_s: The time at which the market closes and cancels all waiting orders. With None, the market never
+            closes.
+        max_orders: The maximum number of orders in the book. When the book is full, a new order can still trade at
+            once, but cannot wait in the book.
+        max_per_trader: The maximum number of orders that one trader may have in the book.
     """
 
     def __init__(
@@ -260,7 +275,7 @@ class DoubleAuction:
         return effects
 
     def next_deadline(self) -> float | None:
-        """The time at which a `Tick` is due, or None."""
+        """Return the time at which to pass a `Tick` to `handle`, or None if no `Tick` is needed."""
         return None if self.closed else self.closes_s
 
     def _refusal(self, order: Order) -> Refusal | None:

@@ -26,7 +26,11 @@ MAX_BIDDERS = 10_000
 
 
 class Side(Enum):
-    """The kind of bid that wins."""
+    """Whether the highest or the lowest bid wins.
+
+    `HIGHEST` makes the auction a sale, in which bidders offer to pay. `LOWEST` makes it a procurement, in which bidders
+    ask to be paid.
+    """
 
     HIGHEST = 1
     """A sale: bidders offer to pay."""
@@ -44,7 +48,11 @@ class Side(Enum):
 
 
 class Pricing(Enum):
-    """The price of a sealed-bid auction."""
+    """The rule that sets the winner's price in a sealed-bid auction.
+
+    With `FIRST`, the price is the winner's own bid. With `SECOND`, the price is the second-best bid, or the reserve
+    price if no other bid qualifies.
+    """
 
     FIRST = "first"
     """The winner's own bid."""
@@ -110,7 +118,7 @@ class Decline:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Commit:
-    """Event: a bidder commits to a bid that is still secret (`commitment`)."""
+    """Event: a bidder commits to a bid without disclosing the amount. Compute `digest` with `commitment`."""
 
     bidder: str
     digest: bytes
@@ -121,7 +129,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reveal:
-    """Event: a bidder reveals the bid of its commitment."""
+    """Event: a bidder reveals the amount and the nonce from which it computed its commitment."""
 
     bidder: str
     amount: int
@@ -134,7 +142,10 @@ class Reveal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tick:
-    """Event: time has passed. Due at `next_deadline`."""
+    """Event: time has passed. Pass it to `handle` at the time that `next_deadline` returns.
+
+    This event is unrelated to the tick as a unit of money.
+    """
 
 
 AuctionEvent = Bid | Decline | Commit | Reveal | Tick
@@ -142,7 +153,10 @@ AuctionEvent = Bid | Decline | Commit | Reveal | Tick
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Accepted:
-    """Effect: a bid or a commitment is valid. A commitment has no amount yet."""
+    """Effect: the auction has accepted a bid or a commitment (see `Commit`) as valid.
+
+    For a commitment, `amount` is None, because the bid is still secret.
+    """
 
     bidder: str
     amount: int | None = None
@@ -157,13 +171,16 @@ class Refusal:
     text: str
 
     def error(self) -> Refused:
-        """The refusal as an error, to raise in an `@rpc`."""
+        """Return the refusal as a `Refused` error, which an `@rpc` method can raise."""
         return Refused(f"{self.reason}: {self.text}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """Effect of an open auction: the best bid so far, the minimum next bid, and the current closing time."""
+    """Effect of an `EnglishAuction`: there is a new best bid.
+
+    `least` is the amount that the next bid must reach, and `closes_s` is the current closing time.
+    """
 
     bidder: str
     amount: int
@@ -173,7 +190,7 @@ class Standing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asking:
-    """Effect of a Dutch auction: the price from now on."""
+    """Effect of a `DutchAuction`: `amount` is the new asking price."""
 
     amount: int
 
@@ -191,11 +208,11 @@ class Outcome:
     """The final effect, which is the result of an auction.
 
     Attributes:
-        winner: The winning bidder, or None if no bid reached the reserve.
+        winner: The winning bidder, or None if no bid reached the auction's reserve price.
         price: The price in ticks that the winner pays, or is paid in a procurement.
-        ranking: The bids that reached the reserve, best first. Ties go to the earlier bid. The runner-up can replace a
-            winner that fails.
-        forfeits: The bidders that committed and did not reveal.
+        ranking: The bids that reached the reserve price, best first. Ties go to the earlier bid. If the winner fails,
+            the runner-up can replace it.
+        forfeits: The bidders in a `CommitReveal` auction that committed to a bid and did not reveal it.
     """
 
     winner: str | None
@@ -250,10 +267,13 @@ def checked(what: str, amount: object, *, least: int = 0, of: str = "ticks") -> 
 
 
 class Ticks:
-    """Converts prices to amounts and back: ``Ticks("0.01").amount("12.50") == 1250``.
+    """Converts between decimal prices and amounts, which are whole numbers of ticks.
+
+    For example, ``Ticks("0.01").amount("12.50") == 1250``.
 
     Args:
-        size: the value of one tick; a decimal number above 0. A float is read as it is written.
+        size: The value of one tick, as a decimal number above 0. A float is converted through its string form, so
+            ``0.01`` means exactly 0.01.
     """
 
     def __init__(self, size: Decimal | str | float) -> None:
@@ -262,7 +282,7 @@ class Ticks:
             raise ConfigurationError(f"a tick of {size} is worth nothing. Use a number above 0")
 
     def amount(self, price: Decimal | str | float) -> int:
-        """The amount of a price, in ticks.
+        """Convert a decimal price to a number of ticks.
 
         Raises:
             ConfigurationError: the price is no finite number, negative, too large, or not a whole number of ticks.
@@ -280,7 +300,10 @@ class Ticks:
         return amount
 
     def price(self, amount: int) -> Decimal:
-        """The price of an amount. Raises `ConfigurationError` when it is not a whole number."""
+        """Convert a number of ticks to a decimal price.
+
+        Raises `ConfigurationError` if `amount` is not a whole number.
+        """
         return count("amount", amount) * self.size
 
 

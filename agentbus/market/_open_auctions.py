@@ -42,11 +42,12 @@ class DutchAuction:
 
     Args:
         opens_s: The start time.
-        opening: The first price in ticks. It should be above all expected bids, or below them in a procurement.
-        reserve: The last price.
+        opening: The first price in ticks. In a sale, it should be above all expected bids. In a procurement the price
+            rises, so it should start below all expected bids.
+        reserve: The last price that is offered. If no bidder accepts it, the auction ends without a winner.
         step: The size of each price change in ticks.
         every_s: The time between price changes.
-        side: Whether the auction is a sale or a procurement.
+        side: Whether the auction is a sale (`Side.HIGHEST`) or a procurement (`Side.LOWEST`).
     """
 
     def __init__(
@@ -104,7 +105,7 @@ class DutchAuction:
         return effects
 
     def next_deadline(self) -> float | None:
-        """The time of the next change of the price; None after the end."""
+        """Return the time of the next price change, or None if the auction has ended."""
         return self._time(self._beat + 1) if self.outcome is None else None
 
     def _time(self, beat: int) -> float:
@@ -144,9 +145,10 @@ class EnglishAuction:
         closes_s: The latest closing time.
         quiet_s: The auction closes after this long without a valid bid. With None, it closes only at `closes_s`.
         opening: The minimum first bid in ticks.
-        increment: The minimum improvement over the standing bid.
+        increment: The minimum amount by which a bid must improve on the best bid so far.
         side: Whether the highest or the lowest bid wins.
-        reserve: The worst amount that can win. The default is the opening price.
+        reserve: The reserve price, which is the lowest bid that can win. With `Side.LOWEST`, it is the highest bid that
+            can win. The default is the opening price.
         max_bidders: The maximum number of bidders.
     """
 
@@ -183,7 +185,7 @@ class EnglishAuction:
 
     @property
     def least(self) -> int:
-        """The minimum next bid."""
+        """The amount that the next bid must reach."""
         if self.standing is None:
             return self.opening
         return self.standing.amount + self.side.sign * self.increment
@@ -204,7 +206,10 @@ class EnglishAuction:
         return effects
 
     def next_deadline(self) -> float | None:
-        """The time at which a `Tick` is due; None after the end. Each bid may postpone it."""
+        """Return the time at which to pass a `Tick` to `handle`, or None if the auction has ended.
+
+        With `quiet_s`, each valid bid may postpone this time.
+        """
         return self.closes_s if self.outcome is None else None
 
     def _bid(self, bid: Bid, now: float) -> AuctionEffect:

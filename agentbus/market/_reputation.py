@@ -33,15 +33,18 @@ class ReputationConfig:
     """The settings of `Reputation`.
 
     Attributes:
-        pretrusted: the agents that are trusted from the start, at least one. **If one of them lies, the result is
-            useless**: name few, and only your own.
-        alpha: the share of trust that always goes to the pre-trusted agents, from 0.001 to below 1. A group that only
-            praises itself multiplies the trust from outside by ``1 / alpha`` at most. With PageRank's 0.15, spies make
-            the result worse than choosing at random; with 0.5 it is better (``bench.market``). A greater value gives
-            more work to the pre-trusted agents.
-        half_life_s: the time after which a rating counts half, seconds. If infinite, ratings never decay.
-        tolerance: the computation ends when an iteration changes less than this in total. Trust is then within
-            ``tolerance / alpha`` of the exact value.
+        pretrusted: The agents that are trusted from the start. Name at least one. **If one of them lies, the result is
+            useless**, so name only a few agents, and only agents that you own.
+        alpha: The share of all trust that always goes to the pre-trusted agents. It must be at least 0.001 and below 1.
+            If the members of a group praise only one another, they can multiply the trust that outsiders give them by
+            at most ``1 / alpha``. A group can also use *spies*, which do their own jobs well and praise the group's
+            dishonest members. Against spies, choosing agents by trust is worse than choosing at random if `alpha` is
+            0.15 (PageRank's value), and better if `alpha` is 0.5. The benchmark ``bench.market`` measures this. A
+            higher `alpha` gives more of the work to the pre-trusted agents.
+        half_life_s: The number of seconds after which a rating has half of its original weight. If infinite, ratings
+            never decay.
+        tolerance: Trust is computed iteratively. The computation ends when an iteration changes all trust values
+            together by less than this amount. Trust is then within ``tolerance / alpha`` of the exact value.
     """
 
     pretrusted: frozenset[str]
@@ -70,7 +73,9 @@ class ReputationConfig:
 
     @property
     def iterations(self) -> int:
-        """The number of iterations that always suffices, which is ``log(tolerance / 2) / log(1 - alpha)``.
+        """The number of iterations that is always enough to reach `tolerance`.
+
+        It is ``log(tolerance / 2) / log(1 - alpha)``.
 
         The error starts at 2 or less, and each iteration multiplies it by ``1 - alpha``.
         """
@@ -84,7 +89,7 @@ class _Opinion:
 
 
 class Reputation:
-    """Ratings of agents, and the resulting trust."""
+    """Collects the ratings that agents give one another, and computes from them how far each agent can be trusted."""
 
     def __init__(self, config: ReputationConfig) -> None:
         self.config = config
@@ -98,7 +103,7 @@ class Reputation:
             self._admit(agent)
 
     def record(self, rater: str, rated: str, satisfaction: float, now: float) -> bool:
-        """Records a rating.
+        """Record the rating that `rater` gives to `rated`, from -1 for a failed job to 1 for a job well done.
 
         Args:
             rater: the agent that rates. Verify its name before the call.
@@ -135,7 +140,10 @@ class Reputation:
         return True
 
     def forget(self, agent: str) -> None:
-        """Drops all ratings by an agent and all ratings of it. Pre-trusted agents stay listed."""
+        """Drop all ratings that an agent has given or received.
+
+        A pre-trusted agent still appears in the result of `trust`.
+        """
         self._count -= len(self._opinions.pop(agent, {}))
         for row in self._opinions.values():
             self._count -= row.pop(agent, None) is not None
@@ -143,7 +151,11 @@ class Reputation:
             self._agents.pop(agent, None)
 
     def opinions(self, rater: str, now: float) -> Mapping[str, float]:
-        """Return a rater's positive opinions of others, which add up to 1. The result is empty if it has none."""
+        """Return a rater's positive opinions of other agents, scaled so that they add up to 1.
+
+        An *opinion* is the sum of the rater's ratings of one agent, after decay. The result is empty if the rater has
+        no positive opinion.
+        """
         row = self._opinions.get(rater, {})
         positive: dict[str, float] = {}
         for rated, opinion in list(row.items()):
@@ -205,16 +217,18 @@ class Reputation:
 
 
 def expected_gain(value: float, trust: Mapping[str, float], *, newcomer: float = 0.1) -> Callable[[Offered], float]:
-    """Return a score for `agentbus.awards.best` that combines price and reputation.
+    """Return a scoring function for `agentbus.awards.best` that combines price and reputation.
 
-    The score is the expected gain of a buyer that pays only for finished jobs, ``probability * (value - bid)``. The
-    probability that a bidder finishes the job is its trust divided by the median of all positive trust values. It is
-    limited to the range from `newcomer` to 1. An agent that is listed with zero trust has the probability 0.
+    A bid's score is ``probability * (value - bid)``, which is the expected gain of a buyer that pays only for finished
+    jobs. The probability that the bidder finishes the job is estimated as the bidder's trust divided by the median of
+    all positive trust values. This estimate is clamped to the range from `newcomer` to 1. However, an agent whose entry
+    in `trust` is 0 has the probability 0.
 
     Args:
         value: The value of the finished job, in the units of the bids.
-        trust: The result of `Reputation.trust`. It is read at each call, so you can update it in place.
-        newcomer: The probability for an agent that is not listed, 0 to 1.
+        trust: The result of `Reputation.trust`. The mapping is read each time a bid is scored, so you can update it in
+            place.
+        newcomer: The probability that is assumed for an agent with no entry in `trust`, from 0 to 1.
 
     Raises:
         ConfigurationError: A number is invalid.

@@ -37,9 +37,10 @@ class SealedAuction:
     Args:
         closes_s: The end of bidding. A bid at exactly that time is too late.
         side: Whether the highest or the lowest bid wins.
-        pricing: First or second price.
-        reserve: The worst amount that can win, in ticks. A second-price procurement needs a reserve, which is the price
-            if there is only one bidder.
+        pricing: Whether the price is the winner's own bid (`Pricing.FIRST`) or the second-best bid (`Pricing.SECOND`).
+        reserve: The reserve price in ticks, which is the lowest bid that can win. With `Side.LOWEST`, it is the highest
+            bid that can win. If you combine `Side.LOWEST` with `Pricing.SECOND`, you must set a reserve, because the
+            reserve becomes the price when there is only one bidder.
         invited: The only agents that may bid. The auction closes when all of them have bid or declined. With None, any
             agent may bid.
         max_bidders: The maximum number of bidders. Further bidders are refused.
@@ -86,7 +87,7 @@ class SealedAuction:
         return effects
 
     def next_deadline(self) -> float | None:
-        """The time at which a `Tick` is due; None after the end."""
+        """Return the time at which to pass a `Tick` to `handle`, or None if the auction has ended."""
         return self.closes_s if self.outcome is None else None
 
     def _bid(self, bid: Bid) -> AuctionEffect:

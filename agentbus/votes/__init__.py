@@ -1,4 +1,7 @@
-"""Signed votes and a shared log of decisions, for networks without a central server (extra ``security``).
+"""Signed votes and a shared log of decisions, for networks without a central server. A `Charter` lists the members of a
+group and their voting rule. A `Clerk` collects the votes, and appends accepted proposals to an audit log. *Witnesses*
+(`agentbus.ledger.Witness` agents) add their signatures to that log, or *cosign* it, so that the clerk cannot rewrite it
+unnoticed. This package needs the extra ``security``.
 
 * A `Charter` names the members, the rule, the log and its witnesses.
 * A `Clerk` collects the votes, and appends accepted proposals to an audit log.

@@ -40,17 +40,22 @@ class Charter:
 
     Args:
         name: The group's name.
-        members: Maps each member's name to its public key, which is `KeyPair.public`. There may be 1,000 members.
-        needed: The total weight of yes votes that a proposal needs to be accepted.
-        log: The key of the clerk's log, ``Key.of(log_key)``.
-        witnesses: Maps the name of each `Witness` agent to ``Key.of(signer, COSIGNATURE)``. More than two thirds of the
+        members: Maps each member's name to its public key, which is `KeyPair.public`. A charter can have up to 1,000
+            members.
+        needed: The total weight of yes votes that a proposal needs to be accepted. Each vote has the weight 1, unless
+            `weights` sets another weight.
+        log: The public key of the clerk's log. Pass ``Key.of(signer)``, where `signer` is the signer that you give to
+            the `Clerk`.
+        witnesses: Maps the name of each `Witness` agent to its public key. Get that key with
+            ``Key.of(signer, COSIGNATURE)``, where `signer` is the witness's signer. More than two thirds of the
             witnesses must cosign a decision.
-        weights: The weights of members whose vote does not count as 1.
+        weights: Maps a member's name to the weight of its vote. Members that are not listed have the weight 1.
         needed_for: Thresholds that replace `needed` for certain types of proposal, keyed by full type name. A proposal
             to change the charter has the type ``agentbus.wire.v1.Charter``.
 
     Raises:
-        ConfigurationError: A key is invalid or used twice, or the members cannot reach a threshold.
+        ConfigurationError: A key is invalid or used twice, or a threshold is higher than the total weight of all
+            members.
     """
 
     name: str
@@ -141,7 +146,7 @@ class Charter:
 
     @property
     def quorum(self) -> int:
-        """The number of witnesses that must cosign a decision, which is more than two thirds."""
+        """The number of witnesses that must cosign a decision, which is more than two thirds of all witnesses."""
         return 2 * len(self.witnesses) // 3 + 1
 
     @cached_property
@@ -149,7 +154,7 @@ class Charter:
         return {key_of(public): name for name, public in self.members.items()}
 
     def member_of(self, key: bytes) -> str | None:
-        """Return the name of the member with this `KeyPair.key`, or None."""
+        """Return the name of the member that has this public key, or None. Pass the key as bytes (`KeyPair.key`)."""
         return self._names.get(key)
 
     def threshold(self, type_name: str) -> int:

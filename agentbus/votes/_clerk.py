@@ -31,18 +31,18 @@ NEVER = 1 << 62
 
 
 class Clerk(Agent):
-    """Collects the votes under a charter, and appends accepted proposals to an audit log.
+    """Collects the votes of a charter's members, and appends accepted proposals to an audit log.
 
-    Members do not have to trust the clerk, because they verify each decision. If the log is in a bucket, further clerks
-    with the same arguments stand by, and one of them takes over when the active clerk dies.
+    Members do not have to trust the clerk, because they verify each decision. If `store` is an `InBucket`, you can run
+    further clerks with the same arguments. They stand by, and one of them takes over when the active clerk dies.
 
     Args:
-        charter: The log's first charter. The clerk reads any later charters from the log.
+        charter: The charter with which the log was started. The clerk reads any later charters from the log.
         store: A `Folder` or `InBucket` that nothing else uses. It holds the log, the decisions and the open proposals.
-        signer: The log's key, whose public key is ``charter.log``.
+        signer: The private key that signs the log. Its public key must be ``charter.log``.
 
     Raises:
-        ConfigurationError: The signer is not the charter's log key.
+        ConfigurationError: The public key of `signer` is not ``charter.log``.
     """
 
     __agentbus_singleton__ = "a log of decisions has one writer"

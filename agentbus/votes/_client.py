@@ -125,25 +125,26 @@ async def propose(
 ) -> Decision[T]:
     """Propose a message or a new charter, and wait until the members have decided.
 
-    Proposing is not voting, so the proposer's vote is cast separately. Cancelling the call does not withdraw the
-    proposal. The call continues while a clerk restarts or another clerk takes over.
+    A proposal does not count as a vote, so the proposer must vote separately. Cancelling the call does not withdraw the
+    proposal. The call keeps waiting while a clerk restarts or another clerk takes over.
 
     Args:
         node: A `Node`, or the `Context` of a handler.
         charter: The charter that is in force, such as `Voter.charter`.
         value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses.
-        key: The key of a member.
-        deadline_s: Seconds for which members can vote, at most 366 days.
+        key: The key pair of the member that makes the proposal.
+        deadline_s: How long the members have to vote, in seconds. The maximum is 366 days.
 
     Returns:
         The decision. An accepted decision has already been checked with `verified_decision`.
 
     Raises:
-        Unauthorized: The key is not a member, the charter is not in force, or the clerk's proof is invalid.
-        NoResponders: No clerk took the proposal within 20 s, or before the deadline.
+        Unauthorized: The key does not belong to a member, the charter is not in force, or the clerk's proof is invalid.
+        NoResponders: No clerk took the proposal within 20 s, or within `deadline_s` if that is shorter.
         DeadlineExceeded: The outcome is still unknown 20 s after the deadline, because the clerk or too many witnesses
-            are unavailable. If the proposal received enough votes in time, it takes effect once they are back.
-        Refused: The member has 1,000 open proposals, or the clerk's store is full.
+            are unavailable. If the proposal received enough votes in time, it takes effect once the clerk and enough
+            witnesses are available again.
+        Refused: The member already has 1,000 open proposals, or the clerk's store is full.
         ConfigurationError, PayloadTooLarge: An argument is invalid.
     """
     check_duration("deadline_s", deadline_s := number("deadline_s", deadline_s))

@@ -28,11 +28,13 @@ T = TypeVar("T", bound=Message | Charter)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision(Generic[T]):
-    """The outcome of a proposal. For an accepted proposal, ``bytes(decision)`` is a proof for `verified_decision`.
+    """The outcome of a proposal.
+
+    If the proposal was accepted, ``bytes(decision)`` is a proof of the decision, which `verified_decision` can check.
 
     Attributes:
         accepted: Whether the members have accepted the proposal.
-        number: The number of the decision's record in the log, counted from 0, or -1 if the proposal was not accepted.
+        number: The position of the decision in the log, counted from 0. It is -1 if the proposal was not accepted.
         value: The proposed message or charter.
         id: The proposal's id.
         proposer: The name of the member that made the proposal.
@@ -93,11 +95,12 @@ def value_of(kind: type[T], payload: bytes) -> T:
 def verified_decision(content: bytes, charter: Charter, kind: type[T]) -> Decision[T]:
     """Verify a decision offline, and return it.
 
-    This function checks the decision against the given charter. It cannot know whether that charter had been replaced,
-    or whether the proposal had been logged before. `Voter` and ``agentbus vote verify --log`` check both.
+    This function checks the decision against the given charter only. It cannot detect that a newer charter had already
+    replaced that charter, or that the same proposal appears earlier in the log. `Voter` and
+    ``agentbus vote verify --log`` detect both cases.
 
     Args:
-        content: ``bytes(decision)``.
+        content: The proof to verify, which is the result of ``bytes(decision)``.
         charter: The charter under which the decision was made.
         kind: The expected message class, or `Charter`.
 

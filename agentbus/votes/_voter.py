@@ -54,10 +54,13 @@ _MARKS = "__agentbus_votes__"
 
 
 def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
-    """Marks the method of a `Voter` that votes on one type: ``async def name(self, proposal, ctx) -> bool | None``.
+    """Marks the method of a `Voter` that votes on one type of proposal.
+
+    The method has the form ``async def name(self, proposal, ctx) -> bool | None``.
 
     The method returns True for yes, False for no, and None to cast no vote. If it raises an exception, it is called
-    again later. It is cancelled when the proposal ends, and is not called for a proposal with unknown fields.
+    again later. If voting on the proposal ends while the method is running, the method is cancelled. The method is not
+    called if the proposed message has fields that this voter's version of the message class does not define.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -66,10 +69,13 @@ def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
 
 
 def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
-    """Marks the method of a `Voter` that applies decisions of one type: ``async def name(self, decision, ctx)``.
+    """Marks the method of a `Voter` that applies (*enacts*) accepted decisions of one type.
 
-    The voter's methods get the accepted decisions one at a time, in order, without gaps and at least once. If a method
-    raises an exception, it is called again with the same decision, and later decisions wait.
+    The method has the form ``async def name(self, decision, ctx)``.
+
+    The voter passes the accepted decisions to its `@enacts` methods one at a time, in log order and without gaps. A
+    method may receive the same decision more than once. If a method raises an exception, it is called again with the
+    same decision, and later decisions wait.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -102,21 +108,23 @@ def _marked(cls: type, word: str) -> _Handlers:
 
 
 class Voter(Agent):
-    """An agent that votes on proposals with `votes`, and applies decisions with `enacts`.
+    """An agent that votes on proposals in its `@votes` methods, and applies decisions in its `@enacts` methods.
 
-    The voter verifies the votes, the inclusion proof and the cosignatures of every decision, and skips records that are
-    not valid decisions. If its key does not belong to a member, it enacts decisions but does not vote.
+    For every decision, the voter verifies the members' votes, the proof that the log includes the decision, and the
+    witnesses' signatures. It skips log records that are not valid decisions. If the voter's key does not belong to a
+    member, the voter applies decisions but does not vote.
 
     Args:
-        charter: The log's first charter. The voter reads any later charters from the log. If you pass a later charter,
-            the voter skips the decisions that were made under earlier charters.
+        charter: The charter with which the log was started. The voter reads any later charters from the log. If you
+            pass a later charter, the voter skips the decisions that were made under earlier charters.
         key: The member's key.
 
     Attributes:
         charter: The charter in force, as far as the voter has read the log.
         key: The member's key.
-        enacted: The number of the last decision that was enacted, or -1. After a start, `enacts` methods get only later
-            decisions. To keep the number, save and restore it in a `CheckpointedAgent`.
+        enacted: The `Decision.number` of the last decision that the voter has applied, or -1 if there is none. When the
+            voter starts, its `@enacts` methods receive only decisions with a higher number. To keep the number across
+            restarts, save and restore it in a `CheckpointedAgent`.
     """
 
     enacted: int = -1

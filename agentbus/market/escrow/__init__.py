@@ -1,4 +1,6 @@
-"""A double-entry escrow ledger with accounts, holds and settlements, stored in a stream with one writer at a time.
+"""A double-entry escrow ledger with accounts, holds and settlements. A *hold* sets money aside from a payer's account
+for a payee, and a *settlement* pays that money out. The ledger is stored in a stream on the broker. Several agents can
+host it, but only one of them, the *writer*, changes it at a time.
 
 * `EscrowLedger` is the agent that keeps the accounts, on any number of nodes. `EscrowConfig` has its settings.
 * `EscrowClient` opens accounts, pays and settles for an agent.

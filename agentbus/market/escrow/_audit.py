@@ -42,10 +42,11 @@ class Audit:
 
     Attributes:
         transactions: the ids of all transactions.
-        accounts, holds: the stored accounts and holds, by name.
-        issued: the money in circulation: the negative balance of the issuers' accounts.
-        problems: the first hundred problems, as text.
-        found: the number of problems.
+        accounts: The stored accounts, by name.
+        holds: The stored holds, by id.
+        issued: The money in circulation. It is the total balance of the issuers' accounts, with the sign reversed.
+        problems: Descriptions of the first hundred problems.
+        found: The total number of problems.
     """
 
     transactions: frozenset[str]
@@ -62,10 +63,11 @@ class Audit:
 
 
 class Auditor:
-    """Audits the stored messages, in the order of the stream. It does no I/O.
+    """Audits a ledger from the messages in its stream, which you pass to `read` in order. It does no I/O.
 
-    The rules must allow each transaction at its place, with the same entries, and the accounts and holds must be the
-    result of all transactions.
+    The auditor replays every transaction. It checks that the ledger's rules allowed the transaction at that point, and
+    that the replay produces the stored entries. It also checks that the stored accounts and holds match the result of
+    all transactions.
     """
 
     def __init__(self) -> None:
@@ -96,7 +98,7 @@ class Auditor:
                 self._kept[key] = record
 
     def audit(self) -> Audit:
-        """The result of all messages so far."""
+        """Return the result of auditing all messages that were read so far."""
         for issuer in {self._head.issuer} if self._head else ():
             self._books[account_key(issuer)] = Account(name=issuer, owner=issuer, issuer=True)
         for receipt in self._unsettled:
@@ -163,7 +165,7 @@ async def audit(
     config: EscrowConfig | None = None,
     timeout_s: float = 60.0,
 ) -> Audit:
-    """Audit a ledger from its stream alone.
+    """Audit an escrow ledger by replaying its transactions. The audit reads only the ledger's stream on the broker.
 
     The audit reads until it has seen the last message, so it cannot finish while the ledger is written continuously.
 

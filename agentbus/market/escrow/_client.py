@@ -61,18 +61,21 @@ LONGEST_PAUSE_S = 0.25
 
 
 class EscrowClient:
-    """Moves money on an escrow ledger for one agent or node, whose name determines which accounts it owns.
+    """Moves money on an escrow ledger on behalf of one agent or node.
+
+    The name of that agent or node determines which accounts the client owns. A *hold* is money that is set aside from
+    one account (the payer) for another account (the payee).
 
     Every call that changes something takes a transaction id that you choose, which must match ``[A-Za-z0-9_-]{1,128}``.
     Calls are idempotent: a repeated call with the same id is executed once, and returns the same receipt. Keep the id
     until you have the receipt. After a refusal, the id may be used again.
 
-    These calls raise `EscrowRefused` if nothing was done, with an `agentbus.market.Reason` in `reason`. They raise
-    `DeadlineExceeded` if no answer came in time. The transaction may then have been executed, so repeat the call with
-    the same id.
+    These calls raise `EscrowRefused` if nothing was done, and the error's `reason` is then an `agentbus.market.Reason`.
+    The calls raise `DeadlineExceeded` if no answer came in time. In that case the transaction may or may not have been
+    executed, so repeat the call with the same id.
 
     Args:
-        speaker: A `Context` or a `Node`.
+        speaker: The `Context` or `Node` on whose behalf the client sends its requests.
         ledger: The name of the ledger.
         timeout_s: The timeout of a call, including all attempts.
         attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt.
@@ -95,7 +98,11 @@ class EscrowClient:
         return await self.do(transaction, Open(account=account))
 
     async def transfer(self, transaction: str, payer: str, payee: str, amount: int) -> Receipt:
-        """Transfer money. A transfer from the issuer's account issues money, and a transfer to it withdraws money."""
+        """Transfer money from the account `payer` to the account `payee`.
+
+        A transfer from the issuer's account (see `EscrowLedger`) puts new money into circulation, and a transfer to
+        that account takes money out of circulation.
+        """
         return await self.do(transaction, Transfer(payer=payer, payee=payee, amount=amount))
 
     async def hold(
@@ -129,30 +136,45 @@ class EscrowClient:
         return receipt
 
     async def settle(self, transaction: str, hold: str, amount: int) -> Receipt:
-        """Pay this amount of a hold to the payee, and return the rest. Only the payer's owner may call this.
+        """Pay `amount` from a hold to the payee, and return the rest to the payer.
 
-        The rest of a disputable hold stays held until the hold expires or the payee accepts.
+        Only the owner of the payer's account may call this. If the hold was created with ``disputable=True``, the rest
+        stays held until the hold expires or the payee calls `accept`.
         """
         return await self.do(transaction, Settle(hold=hold, amount=amount))
 
     async def accept(self, transaction: str, hold: str) -> Receipt:
-        """Accept a partial settlement as the payee's owner. This is a `refund` of the rest of the hold."""
+        """Agree to a settlement that paid only part of a hold. The owner of the payee's account calls this.
+
+        It has the same effect as `refund`, so the rest of the hold returns to the payer.
+        """
         return await self.refund(transaction, hold)
 
     async def refund(self, transaction: str, hold: str) -> Receipt:
-        """Return a hold to the payer. The payee's owner may always call this, and the payer's owner after expiry."""
+        """Return the held money to the payer.
+
+        The owner of the payee's account may call this at any time. The owner of the payer's account may call it only
+        after the hold has expired.
+        """
         return await self.do(transaction, Refund(hold=hold))
 
     async def dispute(self, transaction: str, hold: str) -> Receipt:
-        """Freeze a hold until its arbiter decides. The payer's owner or the payee's owner may call this."""
+        """Freeze a hold until its arbiter decides the dispute with `resolve`.
+
+        The arbiter is the agent that was passed to `hold` as `arbiter`. The owner of the payer's account or of the
+        payee's account may call `dispute`.
+        """
         return await self.do(transaction, Dispute(hold=hold))
 
     async def resolve(self, transaction: str, hold: str, amount: int) -> Receipt:
-        """Decide a dispute as its arbiter. Pay this amount, which may be 0, to the payee, and return the rest."""
+        """Decide a dispute by paying `amount`, which may be 0, to the payee and returning the rest to the payer.
+
+        Only the hold's arbiter may call this.
+        """
         return await self.do(transaction, Resolve(hold=hold, amount=amount))
 
     async def do(self, transaction: str, command: Command) -> Receipt:
-        """Carries out any command."""
+        """Execute a command object, such as a `Transfer` or a `Hold`, and return its receipt."""
         wrong: Refusal | None = malformed(transaction, "somebody", command)
         if wrong is not None:
             raise EscrowRefused(wrong.text, reason=wrong.reason)
@@ -162,7 +184,7 @@ class EscrowClient:
     # -- reading ---------------------------------------------------------------------------------------------------
 
     async def account(self, name: str) -> Account | None:
-        """An account, or None."""
+        """Return the account with this name, or None if it does not exist."""
         found = await self._query(EscrowQuery(ledger=self.ledger, account=_text("name", name)))
         return found if isinstance(found, Account) else None
 
@@ -172,7 +194,7 @@ class EscrowClient:
         return account.balance if account is not None else 0
 
     async def held(self, hold: str) -> Held | None:
-        """A hold, also after its end; None if there is none."""
+        """Return the record of a hold, even if the hold has ended. Return None if there is no such hold."""
         found = await self._query(EscrowQuery(ledger=self.ledger, hold=_text("hold", hold)))
         return found if isinstance(found, Held) else None
 

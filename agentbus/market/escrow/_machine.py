@@ -149,16 +149,18 @@ class _QueuedCommand:
 
 
 class LedgerMachine:
-    """Decides what a ledger's writer reads, commits and answers, until a writer with a higher token replaces it.
+    """The state machine that decides what a ledger's writer reads, commits and answers.
+
+    It runs until a writer with a higher `token` takes over.
 
     Args:
-        token: The fencing token of the writer's lease. Later writers have higher tokens.
+        token: The fencing token of the writer's lease, a number that is higher for each new writer.
         writer: The name of the writing agent.
-        issuer: The name of the agent that issues money, and of its account.
+        issuer: The name of the agent that issues money. The agent's account has the same name.
         config: The ledger's settings.
 
     Attributes:
-        deposed: Whether another writer has replaced this one, which then accepts no more commands.
+        deposed: Whether another writer has taken over. A deposed writer accepts no more commands.
     """
 
     def __init__(self, token: int, writer: str, issuer: str, config: EscrowConfig) -> None:
@@ -176,23 +178,23 @@ class LedgerMachine:
 
     @property
     def waiting(self) -> int:
-        """Commands that are not answered yet."""
+        """The number of commands that have not been answered yet."""
         return len(self._queue) + len(self._batch)
 
     @property
     def head(self) -> Head | None:
-        """The last known head."""
+        """The last known version of the head, the record that names the current writer and counts the transactions."""
         _, head = self._known.get(HEAD, (0, None))
         return head if isinstance(head, Head) else None
 
     def next_deadline(self) -> float | None:
-        """Return 0 if there is work for a `Tick`, otherwise None."""
+        """Return 0 if the machine has work to do and needs a `Tick` event at once. Otherwise return None."""
         if self._asked is not None or self.deposed or (self._mine and not self._queue):
             return None
         return 0.0
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handles an event, and returns the effects. `now`: seconds since 1970."""
+        """Handle an event, and return the effects. `now` is the current time in seconds since 1970."""
         match event:
             case Submit():
                 return self._submit(event)

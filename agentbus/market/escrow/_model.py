@@ -26,20 +26,28 @@ RECORDS = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EscrowConfig:
-    """The settings of a ledger. All agents that host the ledger must use the same settings.
+    """The settings of an escrow ledger. All agents that host the ledger must use the same settings.
+
+    One of these agents, the *writer*, executes all commands. It stores transactions, accounts and holds as *records*,
+    and commits the records in batches.
 
     Attributes:
-        batch: The maximum number of records in one commit, including the head.
-        waiting: The maximum number of commands that wait for the writer. Further commands get `Busy`.
+        batch: The maximum number of records in one commit. This includes the *head*, a record in every commit that
+            names the current writer.
+        waiting: The maximum number of commands that may wait for the writer. The writer rejects further commands as
+            `Busy`, and `EscrowClient` retries them.
         remember: The number of records that the writer caches, at about 700 bytes each. Other records are read on
-            demand. A repeated transaction that is not cached makes the writer read the whole batch again. Before a
-            refusal, the writer looks up whether the transaction was executed.
-        commit_s: The timeout of one commit or read. A leader election takes up to 10 s.
+            demand. If a client repeats a transaction that is not in the cache, the writer must read the records of the
+            whole batch again. Before the writer refuses a command, it checks whether the transaction was already
+            executed.
+        commit_s: The timeout of one commit or read on the broker. A leader election in a broker cluster takes up to 10
+            s.
         replicas: The number of copies of the ledger in a cluster.
-        max_bytes: The size of the ledger, or -1 for no limit. A transfer permanently takes about 320 bytes. A full
-            ledger refuses all changes.
-        leases: The settings of the writer's lease. They do not delay failover. A dead writer is replaced after half a
-            second, and a hanging writer after about 4 s or a report by `agentbus.membership`.
+        max_bytes: The maximum size of the ledger, or -1 for no limit. Each transfer permanently takes about 320 bytes.
+            A full ledger refuses all changes.
+        leases: The settings of the lease that makes an agent the writer. These settings do not delay failover. A dead
+            writer is replaced after half a second. A writer that hangs is replaced after about 4 s, or when
+            `agentbus.membership` reports that it has failed.
     """
 
     batch: int = MAX_BATCH
@@ -74,7 +82,7 @@ class Open:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transfer:
-    """Moves money from one account to another. Only the payer's owner may send it."""
+    """Moves money from one account to another. Only the owner of the payer's account may send this command."""
 
     payer: str
     payee: str
@@ -86,14 +94,15 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:
-    """Sets the payer's money aside for the payee. Only the payer's owner may send it.
+    """Sets the payer's money aside for the payee. Only the owner of the payer's account may send this command.
 
     The transaction's id becomes the name of the hold.
 
     Attributes:
-        for_s: the time after which the payer may take it back, seconds.
+        for_s: The number of seconds until the hold expires. After that, the payer may take the money back.
         arbiter: the agent that decides a dispute. Without one, disputes are impossible.
-        disputable: whether the rest of a partial settlement stays held until the hold expires or the payee accepts.
+        disputable: What happens if a settlement pays only part of the hold. With True, the rest stays held until the
+            hold expires or the payee accepts the settlement. With False, the rest returns to the payer at once.
     """
 
     payer: str
@@ -111,7 +120,10 @@ class Hold:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settle:
-    """Pays this amount of the hold to the payee, and returns the rest. Only the payer's owner may send it."""
+    """Pays `amount` from the hold to the payee, and returns the rest to the payer.
+
+    Only the owner of the payer's account may send this command.
+    """
 
     hold: str
     amount: int
@@ -122,21 +134,31 @@ class Settle:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refund:
-    """Returns the hold to the payer. The payee's owner may send it at any time, and the payer's owner after expiry."""
+    """Returns the held money to the payer.
+
+    The owner of the payee's account may send this command at any time. The owner of the payer's account may send it
+    only after the hold has expired.
+    """
 
     hold: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dispute:
-    """Freezes the hold until the arbiter decides. The payer's owner or the payee's owner may send it."""
+    """Freezes the hold until its arbiter decides the dispute with `Resolve`.
+
+    The owner of the payer's account or of the payee's account may send this command.
+    """
 
     hold: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Resolve:
-    """Decides a dispute by paying this amount, which may be 0, and returning the rest. Only the arbiter may send it."""
+    """Decides a dispute by paying `amount`, which may be 0, to the payee and returning the rest to the payer.
+
+    Only the hold's arbiter may send this command.
+    """
 
     hold: str
     amount: int
@@ -146,6 +168,7 @@ class Resolve:
 
 
 Command = Open | Transfer | Hold | Settle | Refund | Dispute | Resolve
+"""Any command that changes an escrow ledger. `EscrowClient.do` executes a command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,9 +176,9 @@ class Account:
     """An account with its owner and balance.
 
     Attributes:
-        owner: the agent that may take money from it.
-        balance: the balance in ticks; only the issuer's may be negative.
-        issuer: whether it is the account of the issuer.
+        owner: The agent that may take money from the account.
+        balance: The balance in ticks. Only the issuer's balance may be negative.
+        issuer: Whether this account belongs to the issuer, the agent that puts money into circulation.
     """
 
     name: str
@@ -179,12 +202,13 @@ class Held:
     """The record of money that a `Hold` has set aside.
 
     Attributes:
-        id: the id of the transaction that made it.
-        amount: the amount that was set aside.
-        expires_s: the time from which the payer may take it back: seconds since 1970, by the writer's clock.
-        paid: the amount that the payee got.
-        ended_by: the id of the transaction that ended it.
-        disputable: whether a partial settlement leaves the hold open.
+        id: The id of the transaction that created the hold.
+        amount: The amount that was set aside.
+        expires_s: The time at which the hold expires, so that the payer may take the money back. It is in seconds since
+            1970, by the writer's clock.
+        paid: The amount that the payee has received.
+        ended_by: The id of the transaction that ended the hold. It is empty until then.
+        disputable: Whether the hold stays open after a settlement that pays only part of it.
     """
 
     id: str
@@ -206,7 +230,10 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """The change of an account, or of ``hold:{id}``, by a transaction."""
+    """The amount by which a transaction changes the balance of one account.
+
+    A hold counts as an account with the name ``hold:{id}``.
+    """
 
     account: str
     amount: int
@@ -218,11 +245,11 @@ class Receipt:
 
     Attributes:
         transaction: The id of the transaction.
-        by: The agent that requested it.
+        by: The agent that requested the transaction.
         command: The command.
-        entries: The entries, which add up to 0.
-        at_s: The Unix time by the writer's clock.
-        token: The writer's fencing token.
+        entries: The changes to the balances of accounts and holds. They add up to 0.
+        at_s: The Unix time of the transaction, by the writer's clock.
+        token: The fencing token of the writer that executed the transaction. Each new writer has a higher token.
     """
 
     transaction: str

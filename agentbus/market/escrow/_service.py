@@ -61,14 +61,15 @@ SILENT = 3
 class EscrowLedger(Agent):
     """An agent that keeps double-entry accounts with transfers, holds and settlements.
 
-    All agents that host one ledger must have the same arguments, and each must have its own name.
+    Several agents can host one ledger. One of them, the *writer*, executes the commands, and the others stand by. All
+    of them must have the same arguments, and each must have its own agent name.
 
     Args:
         ledger: The name of the ledger. A realm can have several.
-        issuer: The agent that issues money. Its account exists from the start, and is the only one that may be
-            negative.
+        issuer: The name of the agent that puts money into circulation. Its account exists from the start, and is the
+            only account whose balance may be negative.
         config: The ledger's settings.
-        clock: Returns the Unix time, for the expiry of holds.
+        clock: A function that returns the Unix time. The ledger uses it to decide when holds expire.
     """
 
     __agentbus_singleton__ = "each host of a ledger needs its own name"
@@ -101,7 +102,7 @@ class EscrowLedger(Agent):
 
     @property
     def writing(self) -> bool:
-        """Whether this is the writer."""
+        """Whether this agent is currently the ledger's writer."""
         return self._writer is not None and not self._writer.over
 
     # -- lifecycle -------------------------------------------------------------------------------------------------
