@@ -21,9 +21,9 @@ WINDOW = 32 << 20
 class Reader:
     """A reader for one file, returned by ``content.open``. Use it from one task at a time.
 
-    Only the blocks that are read are fetched. After 4 MiB of sequential reading, the reader fetches ahead by a quarter
-    of the bytes read in sequence. ``read()`` and ``async for`` from the start of the file download the whole file in
-    the background.
+    Only the blocks that are read are fetched. After 4 MiB of sequential reading, the reader also fetches blocks in
+    advance. The amount that it fetches in advance is a quarter of what you have read sequentially so far. If you call
+    ``read()`` or use ``async for`` at the start of the file, the whole file is downloaded in the background.
 
     If a call fails or is cancelled, the position is unchanged, and the call can be repeated.
     """
@@ -59,7 +59,7 @@ class Reader:
         return self._position
 
     async def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        """Moves the position, and returns the new one. Reading beyond the end returns ``b""``.
+        """Moves the position, and returns the new position. Reading beyond the end returns ``b""``.
 
         Args:
             offset: bytes from the point that `whence` names.
@@ -86,7 +86,7 @@ class Reader:
     async def read(self, n: int = -1) -> bytes:
         """Read `n` bytes, or the rest of the file if `n` is negative.
 
-        The result is shorter at the end of the file, and ``b""`` after it.
+        If fewer than `n` bytes remain, the result is shorter. If no bytes remain, the result is ``b""``.
 
         Raises:
             ContentNotFound: No reachable node has the next block.

@@ -26,7 +26,7 @@ class Entry:
     Attributes:
         name: The name of the entry in the folder.
         cid: The address of the entry.
-        size: The number of bytes that the entry takes in a store, as the folder declares it.
+        size: The number of bytes that the entry occupies in a store, according to the folder's own listing.
         kind: ``file``, ``folder`` or ``link``.
     """
 

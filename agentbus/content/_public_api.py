@@ -33,10 +33,12 @@ REPAIRS = 16
 
 
 class Content:
-    """Stores data of any size by its address, and fetches it from other nodes.
+    """Stores data of any size, and fetches data from other nodes.
 
-    Use ``node.content`` or ``ctx.content``. All nodes of a user on one machine share one store. Wherever an address is
-    expected, ``CID/NAME/NAME`` names a file in a folder.
+    Use ``node.content`` or ``ctx.content``. Data is identified by its *address*, an IPFS content identifier (CID) that
+    is computed from a hash of the data. The data is stored and transferred in pieces called *blocks*. All nodes that
+    one user runs on one machine share one store. Wherever an address is expected, you can also pass a path such as
+    ``CID/NAME/NAME`` to select a file inside a stored folder.
     """
 
     __slots__ = ("_port", "_station")
@@ -62,10 +64,11 @@ class Content:
         wait_s: float | None = None,
         progress: Progress | None = None,
     ) -> str:
-        """Add data and return its address. The data is kept until `unpin` or `remove`.
+        """Add data and return its address. The data is kept until you call `unpin` or `remove`.
 
-        Everything that is left out of a folder is logged as a warning. Adding content again repairs its damaged blocks.
-        It never takes access away, and a warning names the readers that remain.
+        When you add a folder, a warning is logged for any entries that are skipped. Adding the same content again
+        repairs its damaged blocks, but never revokes access. If you add it again with fewer `readers`, a warning lists
+        the earlier readers that still have access.
 
         Args:
             source: The path of a file or folder, bytes, or a stream of bytes.
@@ -198,9 +201,10 @@ class Content:
                     await got.whole()
 
     async def save(self, cid: str, path: Path, *, replace: bool = False, progress: Progress | None = None) -> None:
-        """Write a file or folder to disk. Saving content that is already at the path succeeds.
+        """Write a file or folder to disk. If the path already holds the same content, the call succeeds.
 
-        An existing file is replaced once the new file is complete. A folder needs a new or empty folder.
+        An existing file is replaced once the new file is complete. To save a folder, pass a path that does not exist
+        yet or is an empty folder.
 
         Args:
             replace: Make the path equal to the content, and delete everything else in it.
@@ -266,23 +270,30 @@ class Content:
     # -- pinning, removal and repair -------------------------------------------------------------------------------
 
     async def pin(self, cid: str, *, progress: Progress | None = None) -> None:
-        """Keep content until `unpin`, and fetch it first if necessary. Raises the same errors as `fetch`."""
+        """Keep content in this store until you call `unpin`. The content is fetched first if necessary.
+
+        Raises the same errors as `fetch`.
+        """
         async with self._getting(cid, progress) as (got, root):
             await got.whole()
             store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
             await asyncio.to_thread(pin, store, root, realm)
 
     async def unpin(self, cid: str) -> None:
-        """Allow eviction and ``agentbus content gc`` to remove the content. Raises `ContentNotFound`."""
+        """Allow the content to be removed when the store needs room, or when ``agentbus content gc`` runs.
+
+        Raises `ContentNotFound`.
+        """
         store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
         if not await asyncio.to_thread(store.unpin, Cid.parse(cid), realm):
             raise ContentNotFound(f"{cid} is not in this store. Run `agentbus content ls` to list its content")
 
     async def remove(self, cid: str) -> None:
-        """Withdraws content: this store stops serving it at once, in every realm, whether it is pinned or not.
+        """Remove content from this store, even if it is pinned. The store stops serving it at once, in every realm.
 
-        Blocks that other content needs stay. If other content includes all of it, a warning names that content. Copies
-        in other stores are not affected.
+        A block is kept if other content needs it. If the removed content is also part of other content, such as a
+        stored folder, it can still be read there, and a warning names the content that includes it. Copies in other
+        stores are not affected.
 
         Raises:
             ContentNotFound: the store does not have the content, or has it only as a part of other content.
@@ -296,7 +307,7 @@ class Content:
             )
 
     async def verify(self, *, repair: bool = False, progress: Progress | None = None) -> Verification:
-        """Checks every block of the store against its address.
+        """Check that every block in the store still matches the hash in its address.
 
         Args:
             repair: fetch damaged blocks from other nodes, and take back data that the index does not know. Without it,
@@ -311,7 +322,7 @@ class Content:
         return found
 
     async def repair(self) -> Sequence[str]:
-        """Fetches the blocks that are known to be damaged from other nodes of this realm.
+        """Replace the blocks that are known to be damaged, by fetching intact copies from other nodes in this realm.
 
         Returns:
             The addresses of the content that is still damaged.

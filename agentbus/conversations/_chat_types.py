@@ -25,9 +25,9 @@ class Call:
     """A tool call that a model requests.
 
     Attributes:
-        id: Distinguishes the calls of one answer.
+        id: The id that distinguishes this call from the other tool calls in the same answer.
         name: The name of the tool.
-        arguments: A JSON object as the model wrote it. It may be invalid.
+        arguments: The arguments as a JSON object, exactly as the model wrote them. The JSON may be invalid.
     """
 
     id: str
@@ -41,7 +41,7 @@ class Image:
 
     Attributes:
         media_type: For example ``image/png``.
-        cid: The address of the session's own copy.
+        cid: The address of the copy of the image that the session keeps.
         data: The image bytes while they are being sent to a model. Sessions do not store this field.
     """
 
@@ -58,13 +58,16 @@ class Said:
         role: The author. A tool result always has the role ``"tool"``, whatever it contains.
         text: The text of the message.
         calls: The tool calls that an assistant message requests.
-        call_id: The call that a tool result answers.
+        call_id: For a tool result, the id of the call that produced the result.
         images: The attachments of a user message.
-        extra: The fields of an assistant message that agentbus does not know, such as signatures, as JSON.
-        counted: The size of the request that an assistant message answers, in bytes and in the server's tokens.
-        withheld: Whether a server refused this message. It stays in the session, but is not sent again.
-        native: For a hosted agent, the message in the format of its framework, as JSON.
-        native_turn: For a hosted agent, the id of the turn that ended with this message.
+        extra: For an assistant message, a JSON string with any fields that agentbus does not recognize, such as
+            signatures.
+        counted: For an assistant message, the size of the request that produced the message. The first number is the
+            size in bytes, and the second is the size in tokens as the model's server counted them.
+        withheld: Whether a model's server refused this message. A refused message stays in the session, but is not sent
+            to the model again.
+        native: For a `Hosted` agent, the message as JSON in the format of the agent's framework.
+        native_turn: For a `Hosted` agent, the id of the turn that ended with this message.
     """
 
     role: Role
@@ -92,7 +95,7 @@ class ToolDefinition:
     """The definition of a tool that is sent to a model.
 
     Attributes:
-        name: Up to 64 letters, digits, ``-`` and ``_``.
+        name: The name of the tool, which consists of up to 64 letters, digits, ``-`` and ``_``.
         description: What the tool does, and when to use it.
         schema: The JSON Schema of the arguments.
     """

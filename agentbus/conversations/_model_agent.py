@@ -52,15 +52,17 @@ class Model(models.Model, HostedModel):
     name with ``model = Model(to="model")``.
 
     Args:
-        name_or_function: The name of the model on its server, or a function that answers.
+        name_or_function: The name of the model on its server, or a function that generates the answers in place of a
+            server.
         to: The name of the agent that hosts the model. With `to`, you can set only `longest`, `settings`, `context`,
             `timeout_s`, `budget` and `price`.
-        budget: Pays for each call. A call that could cost more than is left is not made. All callers share the budget
-            of a hosted model.
-        price: Cents per million input tokens and per million output tokens. A budget in cents requires a price.
-        more: `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`, `record` and `replay`, as
-            described in `agentbus.conversations.models`. With a budget of tokens or cents, `longest` defaults to
-            16,384.
+        budget: The budget that each model call is charged to. If a call could cost more than the budget has left, the
+            call is not made. If a node hosts the model for other agents, all callers share the hosted model's budget.
+        price: A pair of prices in cents, for a million input tokens and for a million output tokens. A budget in cents
+            requires a price.
+        more: The keyword arguments `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`,
+            `record` and `replay`, as described in `agentbus.conversations.models`. `longest` is the maximum number of
+            tokens in an answer. If the budget counts tokens or cents, `longest` defaults to 16,384.
 
     Raises:
         DefinitionError, ConfigurationError: An argument is invalid.

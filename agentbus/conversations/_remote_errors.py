@@ -20,7 +20,7 @@ from .sessions import SessionFull
 
 
 class AnswerInvalid(ModelFailed):
-    """In three attempts, the model produced no valid value of the `output` type of `Model.ask`.
+    """`Model.ask` made three attempts, but none of the model's answers was a valid value of the `output` type.
 
     Remedy:
         The message contains the last validation error. Describe the fields, simplify the type, or use a larger model.

@@ -1,4 +1,4 @@
-"""Private data analysis: questions and programs travel, and the data stays with its owner.
+"""Private data analysis: you send questions and programs to the data's owner, and the data stays with the owner.
 
 * A `TableOwner` answers questions under its `Terms`, with differential privacy (extra ``data``). `ask` sends a `Count`,
   `Sum`, `Mean` or `Histogram` to several owners, and combines their answers into a `Statistic`.

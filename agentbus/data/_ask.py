@@ -26,8 +26,9 @@ class Statistic:
     """The combined answer of several owners.
 
     Attributes:
-        values: The noisy count of each bin of a histogram, by its label. Other questions have one value, with the
-            label ``count``, ``sum`` or ``mean``. Noise can make a count negative.
+        values: The results, with noise added. For a histogram, the dictionary maps each bin's label to the bin's count.
+            For other questions, it has one value, under the key ``count``, ``sum`` or ``mean``. Noise can make a count
+            negative.
         margin: Each true value is within this distance of its noisy value, with a probability of 95 %.
         owners: The owners whose answers are included.
         failures: The error of each owner that is not included, keyed by the owner's name.
@@ -63,16 +64,19 @@ async def ask(
         question: What to compute.
         epsilon: The privacy budget to spend at each owner, rounded down to millionths. A larger epsilon gives less
             noise.
-        to: The names of the owners.
-        timeout_s: The longest wait for an owner's terms, and then for its answer.
+        to: The names of the `TableOwner` agents to ask.
+        timeout_s: How long to wait for each reply. This function first requests each owner's `Terms` and then its
+            answer, and the timeout applies to each request separately.
 
     Returns:
-        The statistic over the owners that have answered. Check `Statistic.failures` for the other owners.
+        The statistic, combined from the answers of all owners that have answered. Check `Statistic.failures` for the
+        other owners.
 
     Raises:
-        ConfigurationError: The question does not fit the terms, or the owners' terms differ. Nothing was spent.
+        ConfigurationError: The question does not fit the owners' `Terms`, or the terms differ between owners. No
+            privacy budget was spent.
         BudgetExceeded: No owner has enough budget. The message says how much is left.
-        AllFailed: Several owners were asked, and none has answered. If only one owner was asked, its own error is
+        AllFailed: Several owners were asked, and none has answered. If only one owner was asked, that owner's error is
             raised instead.
     """
     asked, cost = written(question), millionths(epsilon)

@@ -21,17 +21,18 @@ BEACON_ID = "org.example.beacon"
 
 
 class Beacon(Agent):
-    """Serves GA4GH Beacon v2 for several `GenomeOwner` agents (extra ``web``).
+    """Serves GA4GH Beacon v2 for several `GenomeOwner` agents. It needs the ``web`` package extra.
 
-    The answer is yes if one owner says yes, and no if all owners say no. In any other case, the client gets an error.
-    Each owner must list this agent's name, by default ``beacon``, among its askers.
+    The answer is yes if at least one owner answers yes, and no if all owners answer no. In any other case, the client
+    gets an error. Each owner must list this agent's name in its `askers`. The name is ``beacon`` by default.
 
     Args:
         to: The names of the owners.
         host: The address to listen on. Everybody who can reach it may ask.
         port: The port to listen on, or 0 for any free port.
         beacon_id: The service's id in responses, usually a reversed domain name.
-        organization: The name of the operator, for ``/info``. The default is `beacon_id`.
+        organization: The name of the organization that runs the service, which ``/info`` reports. The default is
+            `beacon_id`.
         public_url: The URL that clients use, if they connect through a proxy or a different host name.
         timeout_s: The longest wait for an owner.
 

@@ -27,7 +27,7 @@ class GenomeOwner(Agent):
     Args:
         file: The path of a VCF file with genotypes, which may be compressed with gzip or bgzip.
         assembly: The reference genome of the file's positions, such as ``"GRCh37"``.
-        askers: The names that may ask.
+        askers: The names of the agents or nodes that may ask.
         least: The minimum number of samples that must carry an allele for the answer to be yes.
 
     Raises:

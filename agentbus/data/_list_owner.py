@@ -21,18 +21,20 @@ from ._terms import asker_names, check_asker
 
 
 class ListOwner(Agent):
-    """Lets askers find out which of their entries are in a private list. See `overlap`.
+    """Lets other agents or nodes find out which of their entries are in a private list. See `overlap`.
 
     The agent is named after its node. The constructor reads the list.
 
     Args:
         table: The path of a CSV file.
         column: The column with the entries.
-        askers: The names that may ask.
+        askers: The names of the agents or nodes that may ask.
         most: The total number of entries that one asker may ever test. Without a limit, an asker could discover the
             list by guessing.
-        folder: The folder that records how many entries each asker has tested. Only one owner can use it at a time.
-        new: Allow a folder without records. Existing records are never reset.
+        folder: The folder that records how many entries each asker has tested. Only one owner agent can use the folder
+            at a time.
+        new: Whether `folder` may have no records yet. Set this to true for the first start. Existing records are never
+            reset.
 
     Raises:
         BadInput: The file cannot be read, or lacks the column.

@@ -39,7 +39,8 @@ class Count:
     """The number of people.
 
     Attributes:
-        where: Comparisons of a column with a value, such as ``"stage >= 2"`` or ``"sex = f"``, which must all hold.
+        where: Conditions that select the people to count. Each condition compares a column with a value, such as
+            ``"stage >= 2"`` or ``"sex = f"``. A person is counted only if all conditions hold.
     """
 
     kind: ClassVar[str] = "count"
@@ -52,7 +53,7 @@ class Sum:
 
     Attributes:
         column: The name of the column.
-        where: As for `Count`.
+        where: Conditions that select the people to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "sum"
@@ -67,7 +68,7 @@ class Mean:
 
     Attributes:
         column: The name of the column.
-        where: As for `Count`.
+        where: Conditions that select the people to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "mean"
@@ -82,9 +83,9 @@ class Histogram:
 
     Attributes:
         column: The name of the column.
-        step: The width of the bins, which start at the lower bound. The last bin includes the upper bound. By default,
-            each possible value has its own bin.
-        where: As for `Count`.
+        step: The width of the bins, which start at the column's lower bound in the `Terms`. The last bin includes the
+            upper bound. By default, each possible value has its own bin.
+        where: Conditions that select the people to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "histogram"

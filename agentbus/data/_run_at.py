@@ -13,20 +13,22 @@ DEADLINE_S = 86_400.0
 
 
 async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DEADLINE_S) -> bytes:
-    """Run a WASI command module on the table of a `TableOwner`, and return its standard output of at most 64 KiB.
+    """Run a WebAssembly program on the table of a `TableOwner`, and return the program's standard output.
 
-    The module reads the table as CSV from its standard input. An approver of the owner must approve the program, and
-    then its result.
+    The program must be a WASI command module. It reads the table as CSV from its standard input, and its output is
+    limited to 64 KiB. One of the `approvers` in the owner's `Terms` must approve the program before it runs. An
+    approver must also approve the result before you receive it.
 
     Args:
         node: The node or context that asks.
-        program: The address of the module, as returned by ``node.content.put``.
+        program: The program's address in the content store, as returned by ``node.content.put``.
         to: The owner's name.
         deadline_s: How many seconds the run and both approvals may take together.
 
     Raises:
-        Refused: The terms do not allow the program, or an approver has rejected the program or its result.
-        HandlerFailed: The program has failed, and an approver has released the cause. Its `error_type` is ``"Trap"``.
+        Refused: The owner's terms do not allow the program, or an approver has rejected the program or its result.
+        HandlerFailed: The program has failed, and an approver has allowed you to see the cause. The error's
+            `error_type` is ``"Trap"``.
         DeadlineExceeded: An approval was not given in time, or the owner has stopped responding.
     """
     if not isinstance(program, str):  # pyright: ignore[reportUnnecessaryIsInstance]

@@ -112,14 +112,15 @@ def check_allowance(entries: int, left: int, owner: str) -> None:
 
 
 async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: float = 3600.0) -> set[str]:
-    """Return the entries that a `ListOwner` has too. The owner learns only how many entries were tested.
+    """Return the `entries` that are also in a `ListOwner`'s list. The owner learns only how many entries you tested.
 
-    Entries are compared without spaces and letter case. Duplicates count once, and empty entries are left out. Each
-    call counts against the owner's `most`, even if it repeats an earlier call.
+    The comparison ignores spaces and letter case. Duplicates count once, and empty entries are left out. The owner
+    limits how many entries you may test in total (see `most` in `ListOwner`). The entries of every call count against
+    this limit, even if the call repeats an earlier call.
 
     Args:
         node: The node or context that asks.
-        entries: At most a million strings.
+        entries: The strings to look for in the owner's list. You can pass at most a million.
         to: The owner's name.
         timeout_s: The longest wait for the owner.
 

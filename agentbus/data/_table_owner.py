@@ -51,15 +51,17 @@ class TableOwner(Agent):
 
     Args:
         table: The path of a CSV file with one row for each person.
-        terms: What may be asked, by whom, and the privacy budget.
-        folder: The folder that records each answer, and thus the spent budget. Only one owner can use it at a time.
-        new: Allow a folder without records. Existing records are never reset.
+        terms: The owner's rules, which define the permitted questions, who may ask them, and the privacy budget.
+        folder: The folder in which the agent records each answer. These records show how much of the privacy budget has
+            been spent. Only one owner agent can use the folder at a time.
+        new: Whether `folder` may have no records yet. Set this to true for the first start. Existing records are never
+            reset.
         fuel: The approximate maximum number of instructions that a program may execute.
         memory: The maximum memory that a program may use, in bytes.
 
     Raises:
         BadInput: The table cannot be read, or does not fit the terms.
-        ConfigurationError: The folder has no records and `new` is false, or an extra is not installed.
+        ConfigurationError: The folder has no records and `new` is false, or a required package extra is not installed.
     """
 
     description: ClassVar[str] = "Answers questions about a private table."

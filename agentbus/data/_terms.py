@@ -130,14 +130,18 @@ class Terms:
 
     Args:
         person: The column that identifies a person. Each person has one row.
-        epsilon: The total privacy budget. All askers share it, and it is never renewed.
-        columns: The columns that may be asked about. Each has a list of categories, or bounds such as
-            ``{"from": 0, "to": 100}``. A column with decimals also names its resolution, such as ``"step": 0.1``.
-        askers: The names that may ask. By default, every member of the realm may ask for statistics.
+        epsilon: The total privacy budget. Everyone who asks questions shares this budget, and it is never renewed.
+        columns: The columns that questions may use. Each key is a column's name. Its value is either a list of
+            categories, or numeric bounds such as ``{"from": 0, "to": 100}``. For a column with decimals, also give the
+            resolution, such as ``"step": 0.1``.
+        askers: The names of the agents or nodes that may ask questions. By default, every member of the realm may ask
+            for statistics.
         approvers: The public keys of the people who approve programs and their outputs. By default, programs are
             refused.
-        decimal: The table's decimal mark, ``"."`` or ``","``. Without it, a number such as 1,234 is refused.
-        edition: Raise this number to give fresh answers to earlier questions. Those questions are then charged again.
+        decimal: The table's decimal mark, ``"."`` or ``","``. If no mark is given, an ambiguous number such as 1,234 is
+            refused.
+        edition: A version number for the answers. A repeated question normally gets its stored answer. If you increase
+            this number, earlier questions get fresh answers, and are charged to the privacy budget again.
 
     Raises:
         ConfigurationError: A setting is invalid.

@@ -48,12 +48,14 @@ def _joined(parts: Sequence[Part]) -> Part:
 class A2aAgent(Agent):
     """Passes each `Ask` to an external A2A agent, and streams its answer.
 
-    Questions with the same `Ask.session` continue one conversation. If the external agent asks for more input, its
-    question is the answer, and the session's next `Ask` continues that task. When the caller leaves or its deadline
-    passes, the task is cancelled. This agent starts even if the server is down.
+    An `Ask` is a request that contains a question. Questions with the same `Ask.session` continue one conversation. If
+    the external agent needs more input, the caller receives the external agent's follow-up question as the answer. The
+    next `Ask` in that session then continues the same A2A task. If the caller stops waiting or its deadline passes, the
+    A2A task is cancelled. An `A2aAgent` starts even if the external agent's server is down.
 
     Args:
-        url: The address of the agent, below which its card is at ``/.well-known/agent-card.json``.
+        url: The base URL of the external agent. Its A2A agent card is read from ``/.well-known/agent-card.json`` under
+            this URL.
         headers: The HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``.
 
     Raises:

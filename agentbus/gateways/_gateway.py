@@ -52,23 +52,26 @@ PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRo
 class Gateway(Agent):
     """Serves agents to the clients of MCP, A2A, OpenAI's chat API and plain HTTP.
 
-    The paths are ``/mcp``, ``/a2a/NAME``, ``/v1``, ``/agents/NAME/BEHAVIOR`` and ``/openapi.json``. The agents may run
-    on any node, and may start after the gateway.
+    The paths are ``/mcp`` for MCP, ``/a2a/NAME`` for A2A, ``/v1`` for the chat API, and ``/agents/NAME/BEHAVIOR`` and
+    ``/openapi.json`` for plain HTTP. ``NAME`` is the name of an agent. The agents may run on any node, and may start
+    after the gateway.
 
     Args:
         agents: The names of the agents to serve.
         port: The port to listen on, or 0 for any free port.
-        host: The local address to listen on. An address other than loopback needs `clients`.
-        clients: The path of a ``clients.toml``. Without it, no key is needed, and agents see the gateway as the sender.
+        host: The local address to listen on. To listen on an address other than loopback, you must also set `clients`.
+        clients: The path of a ``clients.toml`` file, which lists the permitted clients and the hashes of their API
+            keys. Without this file, clients need no key, and agents see the gateway as the sender of every request.
         public_url: The address that clients use, such as ``https://example.org/agents`` behind a proxy.
-        tls_cert: A PEM file with the certificate chain. With it, the gateway accepts only HTTPS.
+        tls_cert: A PEM file with the certificate chain. If this argument is set, the gateway accepts only HTTPS.
         tls_key: A PEM file with the certificate's private key.
 
     Attributes:
         url: The address that the gateway listens on, once it has started.
 
     Raises:
-        ConfigurationError: An argument is not valid. Mistakes in the files are raised when the gateway starts.
+        ConfigurationError: An argument is not valid. If the clients file or a TLS file is invalid, the error is raised
+            later, when the gateway starts.
     """
 
     def __init__(

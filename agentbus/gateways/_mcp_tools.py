@@ -52,21 +52,26 @@ MAX_PAGES = 100
 class McpTools(Agent):
     """Offers the tools of an external MCP server, which other agents find with ``ctx.tools(NAME)``.
 
-    The agent starts even if the server is down, and has no tools until it is connected. It reconnects by itself, and
-    restarts a command that has exited or hangs. A tool whose name models do not accept gets a similar name.
+    This agent starts even if the server is down, but offers no tools until it has connected. It reconnects
+    automatically. If the agent started the server from `command`, it restarts a server that has exited or hangs. If
+    language models would not accept a tool's name, the tool is offered under a similar, valid name.
 
     Args:
         url: The address of a server that uses Streamable HTTP.
-        command: The program and arguments of a server that uses standard input and output, instead of `url`.
-        headers: With `url`, the HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``.
-        env: With `command`, its environment variables. It inherits only a few, such as ``PATH`` and ``HOME``.
+        command: The program and arguments that start a server which communicates over standard input and output. Pass
+            either `command` or `url`.
+        headers: The HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``. Use this argument only
+            with `url`.
+        env: The environment variables for the server that `command` starts. The server inherits only a few variables
+            from this process, such as ``PATH`` and ``HOME``.
         allow: The names of the tools to offer. By default, all tools are offered.
-        approvals: The approval that each call needs, by the tool's name, as in ``{"write_file": "changes"}``. The node
-            must host `agentbus.security.approvals.Approvals`.
-        timeout_s: The time limit of a call, without the wait for an approval.
+        approvals: The tools whose calls a person must approve. Each key is the name of a tool, and its value is the
+            name of the required approval, as in ``{"write_file": "changes"}``. The node must host
+            `agentbus.security.approvals.Approvals`.
+        timeout_s: The time limit of a tool call. Time spent waiting for an approval does not count.
 
     Raises:
-        ConfigurationError: An argument is not valid, or the program does not exist.
+        ConfigurationError: An argument is not valid, or the program in `command` does not exist.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Federated learning: many learners train one model with a coordinator, or among themselves.
+"""Federated learning: many agents (learners) train one model on their own data, with or without a coordinator.
 
 * Learners: `Learner`, `Plan`, `Update`, `NamedWeights`
 * Training with a coordinator: `Federation`, whose results are `Done`, `Evaluated` and `Evaluation`

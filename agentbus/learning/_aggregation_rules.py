@@ -62,9 +62,10 @@ class AggregationRule(Protocol):
 
 
 def mean() -> AggregationRule:
-    """Average the updates, weighted by their samples (federated averaging).
+    """Average the updates, each weighted by its number of examples (federated averaging).
 
-    The sum is computed in float64, in the given order. A single malicious learner can change the result arbitrarily.
+    The sum is computed in float64, in the order in which the updates are passed to the rule. A single malicious learner
+    can change the result arbitrarily.
 
     McMahan et al. 2017, "Communication-Efficient Learning of Deep Networks from Decentralized Data" (FedAvg).
     """
@@ -80,13 +81,15 @@ def median() -> AggregationRule:
 
 
 def trimmed_mean(share: float) -> AggregationRule:
-    """Average each weight without its lowest and highest values. This resists poisoning by `share` of the learners.
+    """For each weight, drop the lowest and highest of the learners' values, and average the remaining values.
+
+    This rule resists poisoning as long as the fraction of malicious learners is at most `share`.
 
     The source is Yin et al. 2018, as for `median`.
 
     Args:
-        share: the fraction of values to drop at each end, from 0 to less than 0.5. Their number is rounded up, but at
-            least one value remains.
+        share: the fraction of values to drop at each end, from 0 to less than 0.5. The number of dropped values is
+            rounded up, but at least one value remains.
 
     Raises:
         ConfigurationError: `share` is out of range.
@@ -98,20 +101,24 @@ def trimmed_mean(share: float) -> AggregationRule:
 
 
 def multi_krum(faulty: int) -> AggregationRule:
-    """Average the updates that are closest to their neighbours, and always leave out `faulty` updates.
+    """Leave out the updates that are farthest from their nearest neighbours, and average the other updates.
 
-    Blanchard et al. 2017, "Machine Learning with Adversaries: Byzantine Tolerant Gradient Descent". The rule needs ``2
-    * faulty + 3`` updates. With fewer updates it takes the `median`, which leaves none out.
+    The argument `faulty` sets how many updates are left out. The rule leaves out that many even if all learners are
+    honest.
 
-    `Done.details` reports whether an update was an outlier, or was left out only because the rule always drops some. An
-    update is also an outlier if it points against the mean change of the accepted updates while those agree, which
-    means that their mean change is longer than their median distance from it.
+    Blanchard et al. 2017, "Machine Learning with Adversaries: Byzantine Tolerant Gradient Descent". The rule needs at
+    least ``2 * faulty + 3`` updates. With fewer updates, it uses `median` instead, which leaves no update out.
+
+    For each update that was left out, `Done.details` reports whether the update was an outlier, or was left out only
+    because the rule always drops some updates. An update is an outlier if it is far from the accepted updates. It is
+    also an outlier if the accepted updates agree on a direction, and the update points against that direction. The
+    accepted updates agree if the length of their mean change is greater than their median distance from that mean.
 
     Args:
-        faulty: the number of malicious learners to resist, from 0.
+        faulty: the number of malicious learners to resist, which must be 0 or more.
 
     Raises:
-        ConfigurationError: `faulty` is not a whole number from 0.
+        ConfigurationError: `faulty` is negative, or is not a whole number.
     """
     faulty = count("multi_krum: faulty", faulty)
     if faulty < 0:
@@ -120,7 +127,10 @@ def multi_krum(faulty: int) -> AggregationRule:
 
 
 def clipped(norm: float) -> AggregationRule:
-    """Clip each learner's change to the length `norm` and then average, which limits the influence of each learner.
+    """Clip each learner's change to the length `norm`, and then average the changes.
+
+    A learner's change is its new weights minus the weights that it received. Clipping limits the influence of each
+    learner.
 
     Sun et al. 2019, "Can You Really Backdoor Federated Learning?"
 

@@ -81,21 +81,28 @@ class ExclusionReporter:
 class Federation:
     """The coordinator of a federated training.
 
+    In each round, the coordinator sends the weights to the learners and combines the *updates* (new weights) that they
+    return. A learner's *change* is its update minus the weights that it received. After each round, the coordinator
+    saves the state of the training under `name`. This state is the *saved run*.
+
     Args:
         node: the node that sends the requests to the learners.
-        start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. Their types and shapes
-            never change.
-        name: the name of the training, which must equal the learners' `federation`.
-        enough: how many updates a round needs. None waits for all learners that are online.
-        sample: the fraction of the learners that take part in a round. Each round draws them again.
-        grace_s: how many more seconds the other learners get once enough have answered.
+        start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. The arrays' types and
+            shapes never change.
+        name: the name of the training, which must equal the `federation` attribute of the learners.
+        enough: how many updates a round needs. With None, a round waits for all learners that are online.
+        sample: the fraction of the learners that take part in a round. A new random sample is drawn for each round.
+        grace_s: how many seconds a round still waits for the remaining learners after `enough` learners have answered.
         deadline_s: the longest time that a round may take, in seconds.
-        rule: combines the learners' updates: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`.
+        rule: the aggregation rule that combines the learners' updates: `mean` (the default), `median`, `trimmed_mean`,
+            `multi_krum` or `clipped`.
         server: a server optimizer that is applied to the combined change: `momentum` or `adam`.
-        compress: compresses the learners' updates: `top_k` or `eight_bit`.
-        privacy: `masks` or `homomorphic`, which hide each update from the coordinator, or `noise`, or a list
-            such as ``[masks(threshold=3), noise(sigma=4)]``.
-        restart: whether the first call of `rounds` gives up the saved run of this name, instead of continuing it.
+        compress: the method that compresses the learners' updates: `top_k` or `eight_bit`.
+        privacy: how the learners' updates are protected. `masks` and `homomorphic` hide each individual update from the
+            coordinator. `noise` adds differential privacy. To combine both kinds of protection, pass a list such as
+            ``[masks(threshold=3), noise(sigma=4)]``.
+        restart: whether the first call of `rounds` abandons the run that is saved under `name`, instead of continuing
+            that run.
 
     Raises:
         ConfigurationError: an argument is invalid, or conflicts with another argument.
@@ -161,9 +168,10 @@ class Federation:
     def epsilon(self, rounds: int, delta: float = 1e-5) -> float:
         """Return the privacy loss of one learner under ``privacy=noise(...)``: see `agentbus.learning.epsilon`.
 
-        Every model that was released counts with the noise that it had, in all calls of `rounds` and also in a round
-        that was repeated after a crash. The stored account is read when `rounds` starts. The result is infinite for a
-        run that version 0.1 has saved.
+        The result covers every model that the coordinator has released, and uses the noise level that each model had.
+        It includes the models from all calls of the method `rounds`, and from rounds that were repeated after a crash.
+        The saved record of these models is loaded when the method `rounds` starts. The result is infinite for a run
+        that was saved by agentbus 0.1.
 
         Args:
             rounds: the number of rounds in all calls together. Those that are not made yet count with the present
@@ -186,14 +194,17 @@ class Federation:
     async def rounds(
         self, count: int, /, *, until: Callable[[Done], object] | None = None, **plan: Any
     ) -> AsyncGenerator[Done]:
-        """Train for `count` rounds, and yield each round when it is over.
+        """Train for `count` rounds, and yield a `Done` with the result of each round.
 
-        If the same program has left an unfinished run, this call continues that run. If another coordinator of this
-        name is active, this call stands by. It takes over if that coordinator dies, and otherwise ends with the same
-        weights. Use `until` to end a run early, because leaving the loop leaves the run unfinished.
+        If the same program has left an unfinished run, this call continues that run. If another coordinator with the
+        same name is active, this call waits as a standby. The standby takes over if the active coordinator dies.
+        Otherwise, the standby ends with the same weights as the active coordinator.
 
-        A further call starts from the present weights and the present state of the server optimizer, and may have
-        another plan.
+        To end a run early, pass a function as `until`. The function receives each `Done`, and returns true to stop. If
+        you break out of the ``async for`` loop instead, the run stays unfinished.
+
+        If you call `rounds` again, training continues from the current weights and the current state of the server
+        optimizer. The new call may pass different settings to the learners in `plan`.
 
         Args:
             count: how many rounds.

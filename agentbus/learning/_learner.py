@@ -19,13 +19,15 @@ from .privacy._privacy_requirements import Privacy, PrivacyPolicy
 class Learner(Agent):
     """Trains a model on local data, which never leaves the learner.
 
-    Override `fit`, and optionally `evaluate`, as plain functions. They run in a thread, one at a time. A learner
-    without a name of its own takes the name of its node.
+    Override `fit`, and optionally `evaluate`, with ordinary (not ``async``) methods. These methods run in a thread, one
+    at a time. A learner without a name of its own takes the name of its node.
 
     Attributes:
-        federation: the name of the training that this learner belongs to. Trainings in one realm do not mix.
-        requires: the least privacy that this learner accepts, such as ``masks(threshold=3)``. It takes the same values
-            as ``Federation(privacy=...)``. The learner neither trains nor evaluates in a round that offers less.
+        federation: the name of the training that this learner belongs to. Trainings with different names can run in one
+            realm without affecting each other.
+        requires: the minimum privacy protection that this learner accepts, such as ``masks(threshold=3)``. This
+            attribute takes the same values as ``Federation(privacy=...)``. The learner neither trains nor evaluates in
+            a round that offers less protection.
         takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
     """
 
@@ -52,15 +54,17 @@ class Learner(Agent):
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
         """Return the metrics of the weights on this learner's data, such as ``{"loss": 0.3}``.
 
-        The key ``samples`` is not a metric. It gives the number of examples, which is this learner's weight in the
-        means. Without that key, the samples of the learner's last training count.
+        The key ``samples`` is not a metric. It gives the number of examples. When the learners' metrics are averaged,
+        this learner counts in proportion to that number. If you omit the key, the `samples` value from the learner's
+        last `fit` is used.
         """
         raise NotImplementedError(f"{type(self).__name__} does not evaluate: write def evaluate(self, weights, plan)")
 
     def local_weights(self) -> Weights | None:
         """Return this learner's own copy of the model, as `get_weights` does, or None if the learner has no copy.
 
-        A learner without a copy receives the frozen arrays once from the coordinator.
+        If the learner has no copy, the coordinator sends it the frozen arrays once. Frozen arrays are the arrays that
+        training does not change.
         """
         return None
 

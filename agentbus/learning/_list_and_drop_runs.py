@@ -16,14 +16,15 @@ from .standby._model import Record
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedRun:
-    """The newest run of one federation.
+    """The saved state of a federation's most recent training run.
 
     Attributes:
         name: the federation's name.
         state: ``"running"`` while a coordinator is active, otherwise ``"interrupted"`` or ``"finished"``.
         round: the last round that was saved.
-        settings: the `rule`, `server`, `sample` and `privacy` of the run; empty for a run of version 0.1.
-        plan: the plan of the last call of `Federation.rounds` in JSON; empty if it is unknown or very long.
+        settings: the `rule`, `server`, `sample` and `privacy` of the run; empty if agentbus 0.1 saved the run.
+        plan: the learner settings that were passed to the last call of `Federation.rounds`, as JSON. The string is
+            empty if the settings are unknown or very long.
     """
 
     name: str
@@ -34,7 +35,9 @@ class SavedRun:
     _account: Account = field(repr=False)
 
     def epsilon(self, delta: float = 1e-5) -> float:
-        """Return the epsilon that the run has spent. It is infinite without noise, and for a run of version 0.1.
+        """Return the privacy loss (epsilon) of the run so far.
+
+        The result is infinite if the run adds no noise, or if agentbus 0.1 saved the run.
 
         Raises:
             ConfigurationError: `delta` is out of range, or the extra ``privacy`` is missing.
@@ -55,12 +58,13 @@ async def list_runs(node: Node) -> list[SavedRun]:
 
 
 async def drop_run(node: Node, name: str) -> SavedRun:
-    """Give up the saved run of a federation, so that its next coordinator starts a new run. Return the old run.
+    """Abandon the saved run of a federation, so that its next coordinator starts a new run. Return the old run.
 
     Raises:
         ConfigurationError: the federation has no saved run.
         Busy: a coordinator of the federation is active.
-        Unauthorized: the realm has identities, and the node is not enrolled for an agent of the federation's name.
+        Unauthorized: the realm has identities, and the node's identity is not enrolled for an agent that has the same
+            name as the federation.
     """
     async with CoordinatorFailover(node, name) as post:
         record = await post.newest() and await post.give_up()

@@ -20,12 +20,12 @@ DIED = "died"
 class Plan(Mapping[str, Any]):
     """The settings that a learner receives with the weights, such as ``plan["epochs"]``.
 
-    They are the keyword arguments of `Federation.rounds`.
+    The settings are the keyword arguments of `Federation.rounds`.
 
     Args:
         values: the settings by name.
         number: the number of the round, from 1.
-        stopped: returns whether the result is no longer wanted.
+        stopped: a function that returns true once the learner's result is no longer needed.
     """
 
     def __init__(self, values: Mapping[str, Any], number: int = 0, stopped: Callable[[], bool] = bool) -> None:
@@ -35,7 +35,10 @@ class Plan(Mapping[str, Any]):
 
     @property
     def stopped(self) -> bool:
-        """Whether the result is no longer wanted. A long `fit` should check this regularly, and return early."""
+        """Whether the learner's result is no longer needed.
+
+        A long-running `fit` should check this attribute regularly, and return early if it is true.
+        """
         return self._stopped()
 
     def __getitem__(self, name: str) -> Any:
@@ -61,9 +64,10 @@ class Update:
 
     Attributes:
         weights: the new weights, with the same shapes as the weights that `fit` received.
-        samples: how many examples they were trained on, which is the weight of this learner in the mean.
-        metrics: numbers that describe the training, such as the loss. The round reports their mean, weighted by
-            `samples`.
+        samples: the number of examples that the learner trained on. When the rule `mean` averages the learners'
+            updates, this update counts in proportion to this number.
+        metrics: numbers that describe the training, such as the loss. `Done.metrics` reports the mean of each metric
+            over all learners, weighted by `samples`.
     """
 
     weights: Weights
@@ -76,9 +80,11 @@ class Evaluation:
     """One learner's evaluation of a model.
 
     Attributes:
-        outcome: ``"counted"``, ``"refused"``, ``"late"`` or ``"died"``.
+        outcome: ``"counted"`` if the learner's metrics were accepted, and otherwise ``"refused"``, ``"late"`` or
+            ``"died"``.
         metrics: the numbers that `Learner.evaluate` returned; empty unless the outcome is ``"counted"``.
-        samples: the weight of this learner in the means.
+        samples: the learner's number of examples. When the learners' metrics are averaged, this learner counts in
+            proportion to this number.
         detail: the reason for the outcome, if it is known, such as the error that `Learner.evaluate` raised.
     """
 
@@ -89,10 +95,12 @@ class Evaluation:
 
 
 class Evaluated(dict[str, float]):
-    """The result of `Federation.evaluate`: a dictionary with the mean of each metric, weighted by samples.
+    """The result of `Federation.evaluate`: a dictionary with the mean of each metric over all learners.
+
+    Each learner counts in proportion to its number of examples.
 
     Attributes:
-        evaluations: each learner's outcome and metrics, by name.
+        evaluations: each learner's outcome and metrics, keyed by the learner's name.
     """
 
     def __init__(self, evaluations: Mapping[str, Evaluation]) -> None:
@@ -105,23 +113,30 @@ class Evaluated(dict[str, float]):
 
     @property
     def evaluation(self) -> Mapping[str, float]:
-        """The means under the name that `Done` uses, so that an `until` function also accepts this result."""
+        """The same means that this dictionary holds.
+
+        `Done` has an attribute with the same name, so a function that you wrote for ``Federation.rounds(until=...)``
+        also accepts this object.
+        """
         return dict(self)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Done:
-    """The result of one round.
+    """The result of one training round, in which the learners train and their new weights (updates) are combined.
 
     Attributes:
         number: the number of the round, from 1.
-        counted: the learners whose updates are in the new weights, by name.
-        left_out: the others, and why: ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``.
-        metrics: the means of the learners' metrics, weighted by samples unless secure aggregation hides the samples.
-        evaluation: the means of the metrics that `Learner.evaluate` returned for the new weights, weighted by samples;
-            empty if no learner has evaluated them.
-        details: the reason why a learner was left out, if it is known.
-        evaluations: the outcome and the metrics of each learner that has an `evaluate` method, by name.
+        counted: the names of the learners whose updates are included in the new weights.
+        left_out: the learners whose updates are not included. Each key is a learner's name, and its value is the
+            reason, which is ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``.
+        metrics: the mean of each training metric over the learners. Each learner counts in proportion to its number of
+            examples (`Update.samples`), unless secure aggregation hides those numbers.
+        evaluation: the mean of each metric that `Learner.evaluate` returned for the new weights. Each learner counts in
+            proportion to its number of examples. The mapping is empty if no learner has evaluated the new weights.
+        details: a more detailed reason why each learner was left out, if one is known, keyed by the learner's name.
+        evaluations: the outcome and the metrics of each learner that has an `evaluate` method, keyed by the learner's
+            name.
     """
 
     number: int

@@ -42,18 +42,22 @@ class ArrayKind(StrEnum):
 class NamedWeights(list[Array]):
     """A list of arrays that also knows the name and the kind of each array.
 
-    `get_weights` returns this class. Create an instance yourself for a model that has no adapter. An integer array is
-    a counter and any other array is trained, unless an argument lists its name. A slice, and an instance whose length
-    or shapes were changed, count as plain lists.
+    `get_weights` returns an instance of this class. Create an instance yourself if `agentbus.learning.adapters` does
+    not support your model. By default, an integer array has the kind ``"counter"``, and any other array has the kind
+    ``"trained"``. To give an array another kind, list its name in `statistics`, `counters` or `frozen`.
+
+    A slice of this list is treated as a plain list, without names or kinds. The same happens if you change the length
+    of the list or the shapes of its arrays.
 
     Args:
-        named: the arrays by name.
+        named: a mapping from each array's name to the array.
         statistics: the names of arrays that are measured instead of trained, such as a running variance.
         counters: the names of arrays that count something, such as batches.
         frozen: the names of arrays that training does not change.
 
     Raises:
-        ConfigurationError: a value is not an array of numbers, or a name is unknown or has two kinds.
+        ConfigurationError: a value is not an array of numbers, or a listed name is not in `named`, or a name is listed
+            under two kinds.
 
     Attributes:
         names: the name of each array.

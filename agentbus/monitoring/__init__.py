@@ -1,4 +1,4 @@
-"""Prometheus metrics, health checks and OpenTelemetry traces. They need the extra ``monitoring``.
+"""Prometheus metrics, health checks and OpenTelemetry traces. They need the ``monitoring`` package extra.
 
 `Monitor` serves ``/metrics``, ``/healthz`` and ``/readyz`` for one node. `spans` is a middleware that records traces.
 """

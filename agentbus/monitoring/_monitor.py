@@ -41,10 +41,13 @@ def monitor_server(host: str, port: int, metrics: RouteHandler, readiness: Route
 
 
 class Monitor(NodeExtension):
-    """Serves ``/metrics``, ``/healthz`` and ``/readyz`` for the node that hosts it. The routes need no token.
+    """Serves ``/metrics``, ``/healthz`` and ``/readyz`` for the node that hosts it.
 
-    Pass it to `run` or `Node` like an agent. It serves from before the node connects until the node has stopped. It
-    sends no messages, so it has no name in the realm, and an identity needs no enrolment for it.
+    The routes need no authentication token.
+
+    Pass the monitor to `run` or `Node` as you would pass an agent. Its HTTP server starts before the node connects, and
+    runs until the node has stopped. The monitor sends no messages, so it has no name in the realm. If the node has an
+    identity, you do not need to enroll that identity for the monitor.
 
     Args:
         port: The port to listen on, or 0 for any free port.
@@ -54,7 +57,8 @@ class Monitor(NodeExtension):
         url: The address of the server, once it listens.
 
     Raises:
-        ConfigurationError: An argument is invalid. The node's start raises it if the address is in use.
+        ConfigurationError: An argument is invalid. If the address is already in use, the error is raised later, when
+            the node starts.
     """
 
     def __init__(self, port: int = 9464, *, host: str = "127.0.0.1") -> None:
@@ -89,7 +93,7 @@ class Monitor(NodeExtension):
         self._collector.time_handlers(cell)
 
     def agent_removed(self, cell: AgentRunner) -> None:
-        """Keeps an agent's counts in the sums of its class. The node calls this."""
+        """Keeps the counters of a removed agent in the totals for the agent's class. The node calls this."""
         self._collector.retire(cell)
 
     async def _metrics(self, _: Request) -> Response:

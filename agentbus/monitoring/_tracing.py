@@ -64,15 +64,21 @@ def spans(
     content: bool = False,
     provider: TracerProvider | None = None,
 ) -> Middleware:
-    """Records requests, jobs, durable events, turns, and calls of tools and models as OpenTelemetry spans.
+    """Returns a middleware that records OpenTelemetry spans.
+
+    Spans are recorded for requests, jobs, durable events, turns, tool calls and model calls.
 
     Args:
-        sample: The fraction of traces to record, from 0 to 1. Use the same value on all nodes. By default the
-            provider's sampler decides, which ``OTEL_TRACES_SAMPLER`` sets. An incoming traceparent overrides both.
-        live_events: Whether live events get spans, too. A span costs many times as much as a live event.
+        sample: The fraction of traces to record, from 0 to 1. Use the same value on all nodes. By default, the sampler
+            of `provider` decides which traces to record. You can choose that sampler with ``OTEL_TRACES_SAMPLER``. If
+            an incoming message carries a ``traceparent``, its sampling decision overrides both `sample` and the
+            sampler.
+        live_events: Whether live events get spans, too. Recording a span costs many times as much as delivering a live
+            event.
         content: Whether spans include the messages of models, the arguments and results of tools, and error texts.
-        provider: The provider that exports the spans. The default is the global provider. If the program has not set
-            one, a provider that exports OTLP over HTTP is installed, and the ``OTEL_`` variables configure it.
+        provider: The provider that exports the spans. The default is the global provider. If your program has not set a
+            global provider, agentbus installs a provider that exports OTLP over HTTP. The ``OTEL_`` environment
+            variables configure that provider.
 
     Raises:
         ConfigurationError: An argument is invalid.

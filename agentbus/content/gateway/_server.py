@@ -51,7 +51,8 @@ class Gateway:
         host: The local address to listen on, or ``0.0.0.0`` for all addresses.
         port: The port to listen on, or 0 for any free port.
         max_connections: The connection limit. Further clients receive status 503.
-        patience_s: The time that a client has to send the head of a request, and to receive 64 KiB of a response.
+        patience_s: The timeout for slow clients. A client must send the request line and headers within this time. It
+            must also receive each 64 KiB of the response within this time.
 
     Attributes:
         url: The URL of the gateway, after `start`.
@@ -173,7 +174,7 @@ async def serve(
     port: int = PORT,
     started: Callable[[str], object] | None = None,
 ) -> None:
-    """Run a `Gateway` until cancelled. `started` is called with its URL."""
+    """Run a `Gateway` until cancelled. Once the gateway listens, the function `started` is called with its URL."""
     async with Gateway(store, realm=realm, host=host, port=port) as gateway:
         if started is not None:
             started(gateway.url)

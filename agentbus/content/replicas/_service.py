@@ -54,20 +54,21 @@ class _ReplicaWaiter:
 class Replicas:
     """Runs replication on one node.
 
-    Content that was added with ``replicas=3`` is kept in three stores, if that many exist. `put` returns once the local
-    store has the content, and `enough` waits for the other stores. A shortage of stores is logged once, and copies are
-    made when more stores appear. A node that hosts a `Membership` notices a lost store at once, and other nodes notice
-    it within a minute.
+    Content that was added with ``replicas=3`` is kept in three stores, if that many stores exist. `Content.put` returns
+    once the local store has the content. The method `enough` waits until the other stores have it too. If there are too
+    few stores, a warning is logged once, and the missing copies are made when more stores appear. A node that hosts a
+    `Membership` agent detects the loss of a store at once, and other nodes detect the loss within a minute.
 
-    A replica stays until ten minutes after the owner has unpinned the content. A store accepts replicas until a tenth
-    of its space is left. Content with ``readers`` is copied only to nodes among those readers, because a replica is
-    readable where it is stored. Content of a group is encrypted, so any node may keep it. Replicas are never public.
+    After the content's owner has unpinned the content, its replicas are kept for another ten minutes. A store accepts
+    replicas until only a tenth of its space is free. Content that was added with ``readers=`` is copied only to nodes
+    that are among those readers, because a node can read the replicas that it stores. Content that was added with
+    ``group=`` is encrypted, so any node may keep it. Replicas are never public.
 
     Args:
-        store: Opens the store. It is called in threads.
-        exchange: Fetches replicas.
+        store: A function that opens the local store and returns it. The function is called from worker threads.
+        exchange: The object that downloads replicas from other nodes.
         allowed: Returns whether the sender of a message may read content in these trees.
-        used: Returns whether the store has ever had content.
+        used: A function that returns whether the store has ever had content.
     """
 
     def __init__(
@@ -119,8 +120,8 @@ class Replicas:
     async def enough(self, root: Cid, progress: Progress | None = None) -> None:
         """Wait until the content has the wanted number of copies.
 
-        `progress` receives the result of `count` whenever it changes. Raises `ContentNotFound` unless the content is
-        pinned in this store with ``replicas=2`` or more.
+        Whenever the result of `count` changes, the function `progress` is called with the two numbers. Raises
+        `ContentNotFound` unless the content is pinned in this store with ``replicas=2`` or more.
         """
         await self._look(soon=True)
         if self._copies is None or not self.count(root)[1]:
@@ -207,7 +208,7 @@ class Replicas:
         self._talk.asked_all(inbound)
 
     def asked(self, inbox: str, ask: InventoryQuery, store: str) -> None:
-        """Reply to a query about this store's inventory."""
+        """Reply to another node's query about which content this store holds."""
         if self._copies is None:
             self._later(partial(self.asked, inbox, ask, store))
             return
@@ -217,7 +218,7 @@ class Replicas:
         self._tick()
 
     def reported(self, inbox: str, report: Report) -> None:
-        """Handle the reply of a node."""
+        """Handle another node's report of which content its store holds."""
         if self._copies is not None:
             self._copies.reported(inbox, report, self._bus.loop.time())
             self._tick()
@@ -235,7 +236,10 @@ class Replicas:
             self._begin(self._try(self._keeping.keep(item)))
 
     def changed(self, gone: str) -> None:
-        """Handle a membership change."""
+        """Handle a membership change.
+
+        If a node has left, `gone` is that node's inbox address. If a node has joined, `gone` is empty.
+        """
         if self._copies is not None:
             self._copies.changed(gone, self._bus.loop.time())
             self._tick()

@@ -25,12 +25,12 @@ class Verification:
 
     Attributes:
         blocks: the number of blocks that were checked.
-        size: their bytes.
-        damaged_blocks: how many of them were changed, missing or unreadable.
-        damaged: the content that lacks intact blocks. Each item has its address in ``root``.
-        unknown: bytes in the store's data files that the index does not list.
-        stale_index: whether the index is older than the data.
-        recovered: the content that a repair has recovered.
+        size: the total size of the checked blocks, in bytes.
+        damaged_blocks: the number of checked blocks that were changed, missing or unreadable.
+        damaged: the content that has damaged or missing blocks. The ``root`` attribute of each item is its address.
+        unknown: the number of bytes that are in the store's data files, but are not listed in the store's index.
+        stale_index: whether the store's index is older than its data files.
+        recovered: the content that was missing from the index, and that a repair has recovered from the data files.
     """
 
     blocks: int

@@ -47,7 +47,11 @@ _Key = tuple[str, Terms, Payment | None]
 
 
 class Tills:
-    """A node's local balances for all budgets. Get it with ``bus.shared(Tills)``. The node closes it."""
+    """A node's local balances for all budgets.
+
+    A local balance is the part of a budget that the node has reserved for its model calls. Get the node's instance of
+    this class with ``bus.shared(Tills)``. The node closes the instance.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -58,7 +62,7 @@ class Tills:
         self._numbers = count(1)
 
     async def aclose(self) -> None:
-        """Settle all balances, and release their reservations."""
+        """Store what each balance has spent, and release the amounts that are still reserved."""
         for till in list(self._tills.values()):
             await till.close()
 
@@ -118,7 +122,10 @@ class Tills:
         return self._bucket
 
     async def bucket(self, owner: str) -> Bucket:
-        """Return the bucket if this node may write the accounts of `owner`. Raises `Unauthorized`, `StorageFailed`."""
+        """Return the key-value bucket that stores budgets, if this node may write the accounts of `owner`.
+
+        Raises `Unauthorized`, `StorageFailed`.
+        """
         bucket = await self._opened()
         if owner not in self._may_write:
             try:

@@ -44,10 +44,13 @@ class Budget:
     """A limit on what language models may cost: ``Budget("team-a", cents=500, per="session")``.
 
     Args:
-        name: Letters, digits, ``-`` and ``_``.
-        cents, tokens, calls: The limit. Pass exactly one. Cents may have fractions down to a millionth.
-        per: The scope of the limit: each ``"turn"``, each ``"session"``, each ``"agent"`` (across all nodes that run an
-            agent of that name), or a ``"team"`` of all agents that declare a budget with this name.
+        name: The name of the budget. It may contain letters, digits, ``-`` and ``_``.
+        cents, tokens, calls: The limit. Pass exactly one of `cents`, `tokens` and `calls`. Cents may have fractions
+            down to a millionth.
+        per: The scope of the limit. With ``"turn"``, the limit applies to each turn, which is one run of a handler for
+            one request. With ``"session"``, it applies to each conversation. With ``"agent"``, it applies to each
+            agent, across all nodes that run an agent of that name. With ``"team"``, all agents that declare a budget
+            with this name share one limit.
 
     Attributes:
         terms: The unit, limit and scope.

@@ -25,7 +25,8 @@ class Spending:
 
     Attributes:
         usage: The reported usage. If it stays None, the maximum cost is charged.
-        metered: Whether a budget counts the call's tokens or cents.
+        metered: True if at least one of the budgets that pay for this call has a limit in tokens or cents, rather than
+            in calls.
     """
 
     def __init__(self, *, metered: bool = False) -> None:
@@ -43,26 +44,29 @@ async def reserve(
 ) -> AsyncGenerator[Spending, None]:
     """Reserve the maximum cost of a model call for the duration of the block.
 
-    The cost is reserved in the model's own budget, and in the budget that pays for the message (`ctx.budget` of
-    `ctx.budget_owner`) if that budget was declared. Make the call in the block, and pass its usage to `Spending.used`.
-    Otherwise, for example after a cancellation, the maximum is charged.
+    The cost is reserved in the model's own budget. If the current message names a budget that was registered with
+    `declare`, the cost is reserved in that budget too. `ctx.budget` is the name of the message's budget, and
+    `ctx.budget_owner` is its owner.
+
+    Make the model call inside the ``async with`` block, and pass its usage to `Spending.used`. If no usage is reported,
+    for example because the call was cancelled, the maximum cost is charged.
 
     Args:
         ctx: The handler's context.
         budget: The model's own budget, or None.
         most: The maximum usage of the call.
-        price: Cents per million input tokens and per million output tokens.
+        price: A pair of prices in cents, for a million input tokens and for a million output tokens.
         session: The session name, for per-session budgets.
         turn: The id of the turn. The default is the id of the message being handled.
 
     Raises:
-        BudgetExceeded: The call could cost more than is left. Do not make it.
-        ConfigurationError: A budget in cents has no price, a per-session budget has no session, or the account uses
-            another unit.
-        Unauthorized: The budget's owner has not signed the payment, or this node may not write the accounts of the
-            model's own budget.
-        StorageFailed, NotConnected: The storage or the owner's node did not respond, and not enough was reserved in
-            advance.
+        BudgetExceeded: The call could cost more than a budget has left. Do not make the call.
+        ConfigurationError: A budget in cents has no price, a per-session budget has no session, or the budget's stored
+            account (the record of its spending) uses a different unit than the budget.
+        Unauthorized: The message names a budget whose owner has not signed the permission to charge it, or this node
+            may not write the accounts of the model's own budget.
+        StorageFailed, NotConnected: The storage or the node of the budget's owner did not respond, and the amount that
+            this node had reserved in advance does not cover the call.
     """
     tills = await ctx._port().bus.shared(Tills).of(ctx, budget, session, turn)  # pyright: ignore[reportPrivateUsage]
     costs = [cost(till.terms.unit, most, price, till.place.name) for till in tills]
@@ -89,14 +93,17 @@ async def reserve(
 
 
 async def declare(speaker: Speaker, *budgets: Budget) -> None:
-    """Let these budgets of an agent or node pay for messages, as in ``request(..., budget="trip")``.
+    """Register budgets, so that an agent or node can attach them to its messages.
 
-    Every model call that such a message causes is charged to the budget. Call this function each time the agent or node
-    starts. In a realm with identities, this node signs the payments and records the spending, so other nodes can charge
-    the budgets only while this node runs.
+    `speaker` is the node, or the context of the agent, that owns the budgets. Attach a budget to a message by passing
+    the budget's name, as in ``request(..., budget="trip")``. Every model call that the message causes is then charged
+    to the budget. Call this function each time the agent or node starts.
+
+    In a realm with identities, the declaring node signs each permission to charge a budget, and also records the
+    spending. Other nodes can therefore charge the budgets only while the declaring node runs.
 
     Raises:
-        Unauthorized: The node may not write under this name.
+        Unauthorized: The node may not write to the storage under the name of the budget's owner or team.
         StorageFailed: The storage did not respond.
     """
     port = speaker._port()  # pyright: ignore[reportPrivateUsage]

@@ -20,14 +20,14 @@ LOOK_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class BudgetInfo:
-    """What one agent, team, session or turn has spent of a budget.
+    """How much of a budget one agent, team, session or turn has spent. The stored record is called an *account*.
 
     Attributes:
         owner: The agent or node that declared the budget.
         name: The name of the budget.
         per: Whether the limit applies per turn, session, agent or team.
         key: The storage key of the account.
-        account: The amounts, and the processes that hold reservations.
+        account: The stored record, with the limit, the amount spent, and the processes that hold reservations.
     """
 
     owner: str
@@ -38,7 +38,10 @@ class BudgetInfo:
 
 
 async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, ...]:
-    """Return the accounts of all budgets with this name, most recently changed last. Raises `StorageFailed`."""
+    """Return the accounts of all budgets with this name.
+
+    The most recently changed account comes last. Raises `StorageFailed`.
+    """
     bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
     found: list[BudgetInfo] = []
@@ -49,15 +52,15 @@ async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, .
 
 
 async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ...]:
-    """Release what dead processes have reserved of the budgets with this name.
+    """Release the reservations that dead processes still hold in the budgets with this name.
 
-    The cost of the calls in the last second of such a process is not counted.
+    Model calls that a process made in the last second before it died are not charged.
 
     Returns:
-        Each released reservation with its account.
+        A pair for each released reservation, which consists of the account's `BudgetInfo` and the reservation.
 
     Raises:
-        Unauthorized: This node is not enrolled for the owner's name.
+        Unauthorized: This node's identity is not enrolled for the name of the budget's owner.
         StorageFailed: The storage did not respond.
     """
     bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]

@@ -58,21 +58,30 @@ def _joined(parts: Sequence[Part]) -> Part:
 
 
 class Hosted(Agent):
-    """An agent of Pydantic AI, the OpenAI Agents SDK or LangGraph that answers `Ask` with streamed `Part`s.
+    """An agentbus agent that wraps an agent written with Pydantic AI, the OpenAI Agents SDK or LangGraph.
+
+    The agent answers each `Ask` request with a streaming reply, whose chunks are `Part` messages. The handling of one
+    request, with all its model calls and tool calls, is called a *turn*.
 
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
         name: The name on the bus. The default is the agent's own name in kebab case, or ``hosted`` if it has none.
-        tools: Search terms for other agents' tools, as for `Context.tools`. A graph needs `langchain_tools` instead.
-        deps: A function or coroutine function of ``(ask, ctx)``. Its result becomes the framework's dependencies,
-            context or configuration.
-        budget: Pays for each model call. A call that could cost more than is left is not made.
-        price: Cents per million input tokens and per million output tokens. A budget in cents requires a price.
-        longest: The maximum tokens of one answer of the model. With a budget of tokens or cents, the default is 16,384.
-        durable: Whether another process continues a turn if this process dies. Only Pydantic AI supports it.
+        tools: Search terms for other agents' tools, as for `Context.tools`. For a LangGraph graph, use
+            `langchain_tools` instead.
+        deps: A function or coroutine function that is called as ``deps(ask, ctx)`` for each request. Its result is
+            passed to the framework as the dependencies, the context or the configuration, depending on the framework.
+        budget: The budget that each model call is charged to. If a call could cost more than the budget has left, the
+            call is not made.
+        price: A pair of prices in cents, for a million input tokens and for a million output tokens. A budget in cents
+            requires a price.
+        longest: The maximum number of tokens in one answer from the model. If the budget counts tokens or cents, the
+            default is 16,384.
+        durable: Whether another process continues a turn if this process dies. Only Pydantic AI agents support this
+            option.
 
     Attributes:
-        session_limit: The bytes of history at which a session drops its oldest turns. Override it in a subclass.
+        session_limit: The maximum size of a session's history, in bytes. When the history exceeds this size, the oldest
+            turns are dropped. To change the limit, override this attribute in a subclass.
         streams: Whether text is sent while the model writes it. If false, only the final output is sent.
         run_options: Further keyword arguments for the framework's run method, such as ``{"max_turns": 30}``.
 
@@ -195,7 +204,7 @@ async def langchain_tools(*searches: str, node: Node | None = None) -> list[Base
     """Return the tools of other agents as LangChain tools, for a graph that `Hosted` will run.
 
     Args:
-        searches: Search terms, as for `Context.tools`. Without any, all tools are returned.
+        searches: Search terms, as for `Context.tools`. If you pass no search terms, all tools are returned.
         node: The node that searches. By default, a temporary node connects to the default broker.
 
     Raises:

@@ -55,11 +55,12 @@ class FrameworkCall:
 class ModelCall(FrameworkCall):
     """One call of a model. Create it with `HostedTurn.model_call`, and make the call inside ``async with``.
 
-    Entering reserves the maximum cost in all budgets, or raises `BudgetExceeded`. Leaving charges the usage, and
-    records the call for ``agentbus why`` and the audit log.
+    Entering the block reserves the maximum cost in all budgets that pay for the call, or raises `BudgetExceeded`.
+    Leaving the block charges the actual usage, and records the call for the ``agentbus why`` command and the audit log.
 
     Attributes:
-        longest: The maximum tokens to request from the model, or 0 for no limit. It is final inside the block.
+        longest: The maximum number of tokens to request from the model, or 0 for no limit. Read this attribute inside
+            the ``async with`` block, because entering the block can change it.
     """
 
     def __init__(self, ctx: Context, session: str, costs: TurnCosts, name: str, size: int, longest: int) -> None:
@@ -76,16 +77,25 @@ class ModelCall(FrameworkCall):
         return self._meter.chunks
 
     def count(self, size: int) -> None:
-        """Report a chunk of `size` bytes. The chunks are charged if the call ends without a report of its usage."""
+        """Report that the model has sent a chunk of `size` bytes.
+
+        If the call ends and `used` has not reported a token count, the charge is calculated from these chunks.
+        """
         self._meter.count(AnswerProgress(size))
 
     def used(self, asked: int, answered: int) -> None:
-        """Report the server's count of input tokens and output tokens. Two zeros mean that there is no count."""
+        """Report the server's count of input tokens and output tokens.
+
+        `asked` is the input count, and `answered` is the output count. Pass 0 for both if the server sent no count.
+        """
         if asked or answered:
             self._meter.count(Usage(asked, answered))
 
     def check_length(self) -> None:
-        """Raise `AnswerCutOff` if the reported usage has reached a limit that the framework did not set itself."""
+        """Raise `AnswerCutOff` if the reported number of output tokens has reached `longest`.
+
+        No error is raised if the framework set that limit itself.
+        """
         usage = self._meter.usage
         if usage is not None and 0 < self.longest <= usage.answered and self.longest != self._own_limit:
             raise cut_off(self.longest)
@@ -114,9 +124,11 @@ class ModelCall(FrameworkCall):
 
 
 class ToolCall(FrameworkCall):
-    """One call of a framework's own tool. Create it with `HostedTurn.tool_call`, and call the tool in ``async with``.
+    """One call of a tool that the framework itself runs.
 
-    Entering reports the tool to the caller. Leaving records the call for ``agentbus why`` and the audit log.
+    Create this object with `HostedTurn.tool_call`, and call the tool inside ``async with``. Entering the block sends
+    the tool's name to the caller who asked the question. Leaving the block records the call for the ``agentbus why``
+    command and the audit log.
 
     Attributes:
         result: Set this to the result of the tool.

@@ -50,8 +50,9 @@ class Adapter(ABC):
     """Runs the agent of one framework. Pass an instance of your subclass to `Hosted`.
 
     Attributes:
-        framework: The name of the framework. It is stored with each history, so it must not change.
-        durable: Whether `run` makes every model call and tool call in a `HostedTurn.step`.
+        framework: The name of the framework. The name is stored with each session's history, so it must not change.
+        durable: Whether the adapter supports durable turns. Set this to true only if `run` wraps every model call and
+            tool call in `HostedTurn.step`.
     """
 
     framework: ClassVar[str]
@@ -59,7 +60,10 @@ class Adapter(ABC):
 
     @abstractmethod
     async def run(self, turn: HostedTurn) -> None:
-        """Answer one question, and store the history. The task is cancelled when the caller leaves."""
+        """Answer one question, and store the history.
+
+        The task that runs this method is cancelled if the caller stops waiting for the answer.
+        """
 
 
 class HostedTurn:
@@ -68,11 +72,11 @@ class HostedTurn:
     Attributes:
         ctx: The context of the request.
         session: The name of the session.
-        durable: Whether steps are recorded.
+        durable: Whether `step` stores its results, so that another process can continue the turn.
         text: The question.
         images: The attachments of the question.
-        deps: The result of the `deps` function, or None.
-        tools: The tools of other agents that the searches have found.
+        deps: The result of the `deps` function that was passed to `Hosted`, or None.
+        tools: The tools of other agents that match the search terms in ``Hosted(tools=...)``.
         streams: Whether to send text while the model writes it, or only the final output.
         options: The `Hosted.run_options` of the agent.
     """
@@ -98,7 +102,7 @@ class HostedTurn:
         self._answers_refusal: Callable[[ToolSpec], bool] = lambda _: False
 
     def history(self, parse: Callable[[list[Any], Any], T]) -> T:
-        """Return ``parse(messages, state)`` for the values that `save` has stored.
+        """Load the messages and the state that `save` has stored, and return ``parse(messages, state)``.
 
         Raises:
             CheckpointInvalid: `parse` has raised, or another framework has stored the history.
@@ -113,7 +117,10 @@ class HostedTurn:
             ) from error
 
     async def save(self, messages: Sequence[StoredMessage], state: Any = None) -> None:
-        """Store the whole history, and any other state as JSON values. At the limit, the oldest turns are dropped."""
+        """Store the whole history, together with any other `state`, which must consist of JSON values.
+
+        If the history exceeds the session's size limit, the oldest turns are dropped.
+        """
         with own_errors():
             await self.ctx.step("store messages", self._history.store, messages, state)
 
@@ -137,9 +144,10 @@ class HostedTurn:
         return ModelCall(self.ctx, self.session, self._costs, name or "model", max(size, AROUND), longest or 0)
 
     def tool_call(self, name: str, arguments: str, schema: Mapping[str, Any] | None) -> ToolCall:
-        """Return the context manager for one call of the framework's own tool.
+        """Return the context manager for one call of a tool that the framework itself runs.
 
-        The arguments and the result are not recorded if the JSON Schema is unknown or has a secret argument.
+        `schema` is the JSON Schema of the tool's arguments. If it is None, or marks an argument as secret, the
+        arguments and the result are not recorded.
         """
         return ToolCall(self.ctx, self._send, name, arguments, schema)
 
@@ -148,7 +156,10 @@ class HostedTurn:
         return await self._call(self._box, name, arguments)
 
     async def step(self, name: str, work: Callable[[], Awaitable[Any]], *, again: str = "") -> Any:
-        """Run `work`, which returns JSON values. A durable turn records the result and the chunks, and replays them.
+        """Await ``work()`` and return its result, which must consist of JSON values.
+
+        A durable turn stores the result and the chunks that `work` sends. If the turn is resumed, it replays the stored
+        result and chunks instead of running `work` again.
 
         Args:
             name: The name of the step, as for `Context.step`.
@@ -180,9 +191,11 @@ class HostedTurn:
         return results[0]
 
     def begin(self, key: object, call: ModelCall | ToolCall) -> Future[None]:
-        """Enter a call for a framework that reports its calls through callbacks. Any thread may call this method.
+        """Enter the context manager `call` without ``async with``. Any thread may call this method.
 
-        Wait for the returned future before the call is made. Calls without an `end` are closed with the turn.
+        Use `begin` and `end` if the framework reports its model calls and tool calls through callbacks. Wait for the
+        returned future before the framework makes the call. If you never call `end` with the same key, the context
+        manager is exited when the turn ends.
         """
         entered, ended = Future[None](), self._open.setdefault(key, Future())
         entered.set_running_or_notify_cancel()
@@ -191,7 +204,7 @@ class HostedTurn:
         return entered
 
     def end(self, key: object, error: BaseException | None = None) -> None:
-        """Leave the call that `begin` has entered under this key, if there is one. Any thread may call this method."""
+        """Exit the context manager that `begin` entered under this key, if any. Any thread may call this method."""
         if (ended := self._open.pop(key, None)) and ended.set_running_or_notify_cancel():
             ended.set_result(error)
             self._costs.failures += [error] if error else []

@@ -14,14 +14,14 @@ from ._openai_chat_format import Form, call_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """A failure that a script yields to end its answer.
+    """A simulated failure. The script of a `ScriptedServer` yields a `Fault` to end its answer.
 
     Attributes:
-        status: The HTTP status of the response, if nothing has been sent yet. With 0, the connection is closed in the
-            middle of a token.
-        headers: The headers of that response, such as ``{"Retry-After": "1"}``.
-        body: The body of that response. The default is an error in OpenAI's format.
-        finish: Ends the answer normally with this ``finish_reason``, such as ``length``.
+        status: The HTTP status of the error response. It applies only if the server has not sent any part of the answer
+            yet. If the status is 0, the connection is closed in the middle of a token.
+        headers: The headers of the error response, such as ``{"Retry-After": "1"}``.
+        body: The body of the error response. The default is an error in OpenAI's format.
+        finish: A ``finish_reason``, such as ``length``. If it is set, the answer ends normally and reports this reason.
     """
 
     status: int = 0

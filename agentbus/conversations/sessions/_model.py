@@ -8,7 +8,7 @@ from typing import Literal, TypeAlias
 from ...errors import AgentBusError, Conflict
 
 Overflow: TypeAlias = Literal["summarize", "drop_oldest", "refuse"]
-"""What happens when a session reaches its limit."""
+"""What happens when a session reaches its size limit: ``"summarize"``, ``"drop_oldest"`` or ``"refuse"``."""
 
 
 class SessionFull(AgentBusError):
@@ -22,7 +22,9 @@ class SessionFull(AgentBusError):
 
 
 class SessionLost(Conflict):
-    """The session was deleted, or another turn took it over because this turn appeared dead. Nothing was stored.
+    """The current turn can no longer write to its session, so nothing was stored.
+
+    Either the session was deleted, or the current turn appeared to have died and another turn took the session over.
 
     Remedy:
         Open the session again. It contains what the other turn has added.

@@ -56,22 +56,24 @@ NEVER = 1 << 62
 async def session(
     ctx: Context, name: str, *, limit: int | None = None, overflow: Overflow = "summarize", keep_s: float = KEEP_S
 ) -> AsyncGenerator[Session, None]:
-    """Open or create a conversation of this agent. Other turns of the session wait until this block ends.
+    """Open or create a conversation of this agent. Use this function with ``async with``.
+
+    Other turns that open the same session wait until the ``async with`` block ends.
 
     Args:
         ctx: The context of the turn.
-        name: Any string of up to 200 characters. Each agent has its own sessions. An empty name starts a new
-            conversation, which expires after an hour.
-        limit: The maximum bytes of the history, up to 16 MiB. The default is 256 KiB.
+        name: The name of the session, which can be any string of up to 200 characters. Each agent has its own sessions.
+            An empty name starts a new conversation, which expires after an hour.
+        limit: The maximum size of the history in bytes, up to 16 MiB. The default is 256 KiB.
         overflow: What happens when the limit is reached or the model's context is full. ``"summarize"`` replaces the
             oldest turns with a summary, ``"drop_oldest"`` drops them, and ``"refuse"`` raises `SessionFull`.
-        keep_s: Seconds after its last use at which the session expires.
+        keep_s: The session expires when it has not been used for this many seconds.
 
     Raises:
         DeadlineExceeded: Another turn held the session until the requester's deadline.
         Unauthorized: The realm does not allow agents to store sessions.
-        ConfigurationError: The name, limit or time is invalid.
-        CheckpointInvalid: The stored data is damaged, or was written by a later release.
+        ConfigurationError: `name`, `limit` or `keep_s` is invalid.
+        CheckpointInvalid: The stored data is damaged, or was written by a later release of agentbus.
         StorageFailed: The storage did not respond.
     """
     if not name:
@@ -113,7 +115,7 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
     """Return the messages of a session, oldest first, or None if it does not exist. A running turn is not disturbed.
 
     Raises:
-        CheckpointInvalid: The stored data is damaged, or was written by a later release.
+        CheckpointInvalid: The stored data is damaged, or was written by a later release of agentbus.
         StorageFailed: The storage did not respond.
     """
     bucket, key, what = await _bucket(transport, realm), key_of(agent, check_session(name)), f"session {name!r}"
@@ -131,10 +133,13 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
 
 
 async def delete_session(transport: Transport, realm: str, agent: str, name: str) -> bool:
-    """Delete a session and its attachments, and return whether it existed. A running turn gets `SessionLost`.
+    """Delete a session and its attachments, and return whether the session existed.
+
+    A turn that is still using the session gets the error `SessionLost`.
 
     Raises:
-        Unauthorized: This node is not enrolled for the agent's name.
+        Unauthorized: This node's identity is not enrolled for the agent's name, so the node may not write the agent's
+            sessions.
         StorageFailed: The storage did not respond.
     """
     bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))

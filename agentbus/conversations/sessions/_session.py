@@ -58,7 +58,7 @@ class OpenTurns:
 
 
 Summarize: TypeAlias = Callable[[Sequence[Said]], Awaitable[str]]
-"""Writes a summary of messages."""
+"""The type of a coroutine function that takes a sequence of messages and returns a summary of them as a string."""
 
 ASKED = "Summarize our conversation so far."
 FRAMING = 48
@@ -77,6 +77,9 @@ class _State:
 
 class Session:
     """The stored history of one conversation. Open it with ``ctx.session(name)``.
+
+    A *turn* is one run of a handler for one request, such as a model's answer with all its tool calls. A *durable turn*
+    stores each finished step, so that another process can continue the turn.
 
     Attributes:
         name: The name of the session.
@@ -101,13 +104,16 @@ class Session:
 
     @property
     def said(self) -> Sequence[Said]:
-        """The stored messages, oldest first. Each tool call has a result, except in the last round."""
+        """The stored messages, oldest first.
+
+        Every tool call has a result, except that the calls in the model's latest message may still lack their results.
+        """
         return self._state.said
 
     async def restore(self) -> None:
-        """Load the history, and add placeholder results for the calls that a dead turn left open.
+        """Load the history, and add a placeholder result for each tool call that an interrupted turn left open.
 
-        A durable turn adds no placeholders, because it continues those calls.
+        If the current turn is durable, no placeholders are added, because the turn continues those tool calls.
 
         Raises:
             CheckpointInvalid: The stored data is damaged, or was written by a later release.
@@ -140,7 +146,7 @@ class Session:
             await self._replace(said, await self.within_limit(history))
 
     async def replace(self, history: Sequence[Said]) -> None:
-        """Stores a whole history in place of the present one, without checking the limit. Raises as `add`."""
+        """Replace the whole stored history, without checking the size limit. Raises the same errors as `add`."""
         async with self._adding:
             await self.settle()
             await self._replace(None, tuple(history))
@@ -187,9 +193,10 @@ class Session:
     # -- the limit -------------------------------------------------------------------------------------------------
 
     def room(self, coming: Sequence[Said]) -> int:
-        """Return the maximum bytes of an answer, or of a round of tool results, after the messages in `coming`.
+        """Return how many bytes are available for the next answer, or for the next batch of tool results.
 
-        A quarter of the limit stays free, so that the next question does not displace the answer at once.
+        The calculation assumes that the messages in `coming` are stored first. A quarter of the limit stays free, so
+        that the next question does not immediately push the answer out of the history.
         """
         for_results = bool(coming) and coming[-1].role == "tool"
         if self.overflow == "refuse":
@@ -203,7 +210,9 @@ class Session:
         return max((self._limit - len(encode(staying))) * 3 // 4 - FRAMING, 0)
 
     async def within_limit(self, history: tuple[Said, ...]) -> tuple[Said, ...]:
-        """The history, shortened to about half of the limit if it exceeds the limit. Stores nothing.
+        """Return `history`, shortened if it exceeds the session's size limit.
+
+        A history that is too large is shortened to about half of the limit. This method stores nothing.
 
         Raises:
             SessionFull: it does not fit.
@@ -224,7 +233,8 @@ class Session:
     async def without(self, history: Sequence[Said], gone: Collection[int], room: int) -> tuple[Said, ...]:
         """Return the history without the messages at the positions in `gone`. This stores nothing.
 
-        If `overflow` asks for a summary, and the summary fits into `room` bytes, it replaces those messages.
+        If `overflow` is ``"summarize"``, a summary takes the place of the removed messages, provided that the summary
+        fits into `room` bytes.
         """
         rest = [each for position, each in enumerate(history) if position not in gone]
         summary = await self._summary([history[position] for position in sorted(gone)], room)

@@ -23,15 +23,18 @@ PAUSE_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class SharedModel:
-    """A `Provider` that sends the model calls of one turn to the agent that hosts the model.
+    """Sends the model calls of one turn to the agent that hosts the model.
+
+    This class implements `Provider`, the interface for any source of model answers.
 
     Attributes:
         ctx: The context of the turn.
         to: The name of the agent that hosts the model.
         session: The name of the session.
-        longest: The maximum tokens of an answer, or 0 for the model's own limit.
-        options: The caller's options.
-        window: The context window for which the caller shortens the history.
+        longest: The maximum number of tokens in an answer, or 0 for the model's own limit.
+        options: The caller's options for the request, which are its settings, the answer's schema and the timeout.
+        window: The model's context window, as far as the caller knows it. The caller shortens the history to fit this
+            window.
     """
 
     ctx: Context
@@ -44,7 +47,10 @@ class SharedModel:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
-        """See `Provider`. The host stores the answer of a durable turn, so a resumed turn gets the same answer.
+        """Stream the model's answer to the history `said`. The model may call the tools in `offers`.
+
+        See `Provider` for details. During a durable turn, the agent that hosts the model stores the answer, so a
+        resumed turn gets the same answer.
 
         Raises:
             ModelFailed: There is no complete answer. The subclass gives the reason.

@@ -53,28 +53,31 @@ def tool(
 ) -> Any:
     """Mark a method as a tool that language models may call.
 
-    The agent's own models get the tool with ``tools=[self.name]``, and other agents find it on the bus. It remains an
-    ordinary method.
+    To give the tool to one of the agent's own models, pass the method, as in ``tools=[self.my_tool]``. Other agents
+    find the tool on the bus. You can still call the method like any other method.
 
-    The docstring, in Google, NumPy or Sphinx style, describes the tool and its arguments to the model. The model
-    supplies all arguments except one of type `Context`. The limits and defaults of pydantic's ``Field`` apply to calls
-    by models. The method returns a string, or anything that converts to JSON, such as numbers, dataclasses and
-    messages. A synchronous method runs in a thread, where it cannot be interrupted and continues after its timeout. Up
-    to 64 calls from other agents run at once.
+    The method's docstring, in Google, NumPy or Sphinx style, describes the tool and its arguments to the model. The
+    model supplies all arguments, except an argument of type `Context`. The limits and defaults of pydantic's ``Field``
+    apply to calls by models. The method returns a string, or anything that converts to JSON, such as numbers,
+    dataclasses and messages. A synchronous method runs in a thread, where it cannot be interrupted, so it keeps running
+    even after its timeout. Up to 64 calls from other agents run at once.
 
     Args:
         function: The method, if the decorator is used without parentheses.
         tags: Words by which other agents find the tool, in addition to its name and description.
-        timeout_s: The timeout of a call. Time spent waiting for an approval does not count, even if another agent that
-            the tool called is waiting for it.
-        approval: The name of an approval such as ``"spending"``, or the result of `two_of`. Each call by a model waits
-            until an authorized person has approved it. The node must host `agentbus.security.approvals.Approvals`.
-            Calls from your own code do not wait, except during a turn of a `Hosted` agent.
-        when: Decides whether a call needs the approval, for example ``lambda call: call.cents > 10_000``. The arguments
-            are attributes of `call`. If the function raises, the call needs the approval.
+        timeout_s: The timeout of a call. Time spent waiting for an approval does not count towards the timeout. The
+            same is true if the tool calls another agent, and that agent waits for an approval.
+        approval: Makes each call by a model wait until an authorized person has approved the call. Pass the name of the
+            required approval, such as ``"spending"``, or the result of `two_of`. The node must host
+            `agentbus.security.approvals.Approvals`. Calls from your own code do not wait, except during a turn of a
+            `Hosted` agent.
+        when: A function that returns whether a call needs the approval, for example
+            ``lambda call: call.cents > 10_000``. The tool's arguments are available as attributes of `call`. If the
+            function raises, the call needs the approval.
 
     Raises:
-        DefinitionError: A model cannot call the method. The message explains what to change.
+        DefinitionError: The method is defined in a way that does not let a model call it. The message explains what to
+            change.
     """
     if function is None:
         words = _checked_tags(tags)

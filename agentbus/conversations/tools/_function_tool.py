@@ -111,7 +111,10 @@ class ToolTimeout(Exception):
 
 
 def as_tool(given: object) -> Tool:
-    """Wrap a function or method as a `Tool`, unless it is one. Raises `DefinitionError` if no model can call it."""
+    """Wrap a function or method as a `Tool`. If `given` is already a `Tool`, return it unchanged.
+
+    Raises `DefinitionError` if the function is defined in a way that does not let a model call it.
+    """
     if hasattr(given, "offer") and hasattr(given, "call"):
         return given  # pyright: ignore[reportReturnType]
     if not callable(given):

@@ -98,7 +98,10 @@ class ToolQuery:
 
 
 def wanted(ctx: Context, text: str = "") -> Sequence[ToolQuery]:
-    """Select tools of other agents, as in ``tools=[*wanted(ctx, "library")]``. The turn searches with `find`."""
+    """Select tools of other agents, as in ``tools=[*wanted(ctx, "library")]``.
+
+    This function does not search yet. The search runs when the turn starts, and matches `text` as `find` does.
+    """
     return (ToolQuery(text),)
 
 
@@ -106,8 +109,8 @@ async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
     """Return the tools of other agents that match the search terms, or all tools if the text is empty.
 
     Each word of the text must be a prefix of a word in the tool's name, tags or description, or in its agent's name or
-    description. The first search of a node takes half a second, and later searches take 50 ms. The search waits up to a
-    second for agents that have replied before.
+    description. A node's first search takes half a second, and later searches take 50 ms. The search waits up to a
+    second for agents that replied to an earlier search.
 
     Raises:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.

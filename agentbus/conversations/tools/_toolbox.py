@@ -25,7 +25,7 @@ class Toolbox:
     """The tools that a model can call during a turn. Create it with `toolbox`.
 
     Attributes:
-        offers: The definitions that are sent to the model. Their names are unique.
+        offers: The tool definitions that are sent to the model. Each tool has a unique name.
     """
 
     def __init__(self, tools: Mapping[str, Tool]) -> None:
@@ -33,7 +33,7 @@ class Toolbox:
         self.offers: Sequence[ToolDefinition] = [replace(tool.offer, name=name) for name, tool in tools.items()]
 
     async def call(self, call: Call, ctx: Context) -> str:
-        """The result of a call, or what went wrong, as text for the model."""
+        """Run a tool call, and return its result or an error message as text for the model."""
         tool = self._tools.get(call.name)
         if tool is None:
             there = ", ".join(self._tools) or "none"
@@ -59,11 +59,14 @@ async def _metered(tool: Tool, arguments: str, ctx: Context) -> str:
 
 
 async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:
-    """Search for the wanted remote tools, and build a toolbox. A duplicate name gets a numeric suffix.
+    """Build a `Toolbox` from the tools in `given`.
+
+    `given` may also contain searches from `wanted`. This function runs those searches, and adds the tools that they
+    find. If two tools have the same name, the later tool's name gets a numeric suffix.
 
     Raises:
-        DefinitionError: A value is not a tool. The message explains what to change.
-        ConfigurationError: A tool needs an approval, but the node has no approvals agent.
+        DefinitionError: An item of `given` is not a tool. The message explains what to change.
+        ConfigurationError: A tool needs an approval, but the node does not host an `Approvals` agent.
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
     asked = list(given)

@@ -24,19 +24,21 @@ def get_weights(model: Any) -> list[Array]:
     Raises `ConfigurationError` for a model whose weights cannot be averaged.
 
     Args:
-        model: a `torch.nn.Module`, or a model of scikit-learn that is fitted or `prepared`.
+        model: a `torch.nn.Module`, or a scikit-learn model that has been fitted or was returned by `prepared`.
     """
     return pytorch.read(model) if _is_module(model) else scikit.read(model)
 
 
 def set_weights(model: Any, weights: Weights) -> None:
-    """Load weights into a model, which keeps its types and devices. Arrays that have names are matched by name.
+    """Load weights into a model. The model's arrays keep their data types and stay on their devices.
+
+    If `weights` is a `NamedWeights` list, its arrays are matched to the model's arrays by name.
 
     Raises `ConfigurationError` if the weights do not fit.
 
     Args:
-        model: as for `get_weights`.
-        weights: as `get_weights` returns them.
+        model: a model of a type that `get_weights` accepts.
+        weights: the weights, in the form that `get_weights` returns.
     """
     if _is_module(model):
         pytorch.write(model, weights)

@@ -20,14 +20,18 @@ Function: TypeAlias = Callable[[Any, Plan], Mapping[str, float] | None]
 class TorchLearner(Learner):
     """Trains a `torch.nn.Module` with a function that you write.
 
-    Parameters are trained if they require a gradient, and are frozen otherwise. Floating-point buffers are statistics,
-    and integer buffers are counters.
+    Each of the module's arrays gets one of the kinds that `NamedWeights` describes. A parameter is ``"trained"`` if it
+    requires a gradient, and ``"frozen"`` otherwise. A floating-point buffer is a ``"statistic"``, and an integer buffer
+    is a ``"counter"``.
 
     Args:
         model: the module, on the device where it is trained. Each learner needs its own module.
-        train: ``def train(model, plan)`` trains the module in place. It may return metrics, such as ``{"loss": 0.3}``.
-        samples: how many examples `train` uses, which is the weight of this learner in the mean.
-        evaluate: ``def evaluate(model, plan)`` returns metrics of the module and does not train it.
+        train: a function that is called as ``train(model, plan)``, and trains the module in place. It may return
+            metrics, such as ``{"loss": 0.3}``.
+        samples: the number of examples that `train` uses. When the rule `mean` averages the learners' updates, this
+            learner counts in proportion to this number.
+        evaluate: a function that is called as ``evaluate(model, plan)``. It returns the module's metrics without
+            training the module.
         federation: the name of the training.
     """
 

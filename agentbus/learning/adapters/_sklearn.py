@@ -28,22 +28,24 @@ WORKS = (
 class SklearnLearner(Learner):
     """Trains a scikit-learn model for ``plan["epochs"]`` epochs in each round, or for one epoch.
 
-    An epoch is one call of `partial_fit`. For a `LogisticRegression` it is 20 iterations of L-BFGS, up to `max_iter` in
-    a round. A proximal term of the weight ``plan["mu"]``, or 0.1, keeps those iterations near the round's weights.
+    The learner trains for one epoch if the plan does not set ``epochs``. An epoch is one call of `partial_fit`. For a
+    `LogisticRegression`, an epoch is 20 iterations of L-BFGS, and a round runs at most `max_iter` iterations. A penalty
+    (proximal term) keeps the result of those iterations close to the weights that the round started with. The strength
+    of the penalty is ``plan["mu"]``, which defaults to 0.1.
 
-    Its metrics are the accuracy of a classifier, or the mean squared error of a regressor as ``loss``. The model's
-    other state, such as the number of steps, stays with the learner.
+    For a classifier, the learner reports the metric ``accuracy``. For a regressor, it reports the mean squared error as
+    the metric ``loss``. Model state other than the weights, such as the number of steps, stays with the learner.
 
-    Raises `ConfigurationError` for a model whose
-    weights can't be averaged, and for labels that `classes` lacks.
+    Raises `ConfigurationError` if the model's weights can't be averaged, or if `y` contains a label that is not in
+    `classes`.
 
     Args:
-        model: a LogisticRegression, SGDClassifier, SGDRegressor, Perceptron, MLPClassifier or MLPRegressor. Only its
-            settings are used.
+        model: a LogisticRegression, SGDClassifier, SGDRegressor, Perceptron, MLPClassifier or MLPRegressor. Only the
+            model's hyperparameters are used.
         x: the data, a row for each example.
         y: the label or target value of each example.
         classes: for a classifier, all labels, including those that only other learners have.
-        test: other data and labels for the evaluation; by default `x` and `y`.
+        test: a pair of data and labels to use for evaluation. The default is the training data, ``(x, y)``.
         federation: the name of the training.
     """
 
@@ -98,7 +100,7 @@ def prepared(model: Any, features: int, classes: Classes | None = None, outputs:
     Raises `ConfigurationError` for a model whose weights can't be averaged.
 
     Args:
-        model: a model that `SklearnLearner` accepts. Only its settings are used.
+        model: a model that `SklearnLearner` accepts. Only the model's hyperparameters are used.
         features: the number of columns in the data.
         classes: for a classifier, all labels.
         outputs: for a regressor, how many numbers it predicts for each row.

@@ -27,24 +27,27 @@ from ._topologies import Graph, exponential
 class Gossip(Agent):
     """Trains one model among learners that exchange it directly, without a coordinator.
 
-    Each machine hosts one `Gossip` agent next to `agentbus.membership.Membership`, and trains on its own data. In each
-    round the agent trains, sends the result to its neighbours, and averages their models with its own. All learners
-    count equally, whatever their number of examples. A learner that joins late, restarts or is overtaken continues with
-    a peer's newest model. After the last round the agent still serves its model to peers, until its node stops.
+    Each machine hosts one `Gossip` agent and an `agentbus.membership.Membership` agent, and trains on its own data. In
+    each round, the `Gossip` agent trains, sends the result to its neighbours in `graph`, and averages their models with
+    its own model. All learners count equally, whatever their number of examples. A learner that joins late, restarts or
+    falls behind the others continues from a peer's newest model. After the last round the agent still serves its model
+    to peers, until its node stops.
 
     Args:
         learner: the learner whose `fit` trains the model.
-        start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays are not sent, and
-            the other arrays may have up to 64 MiB.
-        graph: the topology: `exponential()` (the default), `ring()`, `complete()` or `links(...)`.
+        start: the initial weights: a list of numpy arrays, the same on each machine. Frozen arrays, which training does
+            not change (see `NamedWeights`), are not sent. The other arrays may total up to 64 MiB.
+        graph: the topology, which determines each learner's neighbours: `exponential()` (the default), `ring()`,
+            `complete()` or `links(...)`.
         rounds: the number of rounds, which must be the same on each machine.
         name: the name of the training. The default is the learner's `federation`.
         enough: how many learners, including this one, must have joined before training starts.
-        plan: settings for `fit`, such as ``plan["epochs"]``, whose default is 1. A learner can join a run that has
-            started only with one of the plans with which the run started.
+        plan: further keyword arguments, which `fit` receives as its settings. For example, `epochs` becomes
+            ``plan["epochs"]``, whose default is 1. Learners that start a run together may have different plans. A
+            learner that joins later must have one of those plans.
 
     Raises:
-        ConfigurationError: an argument is invalid, or the learner `requires` privacy.
+        ConfigurationError: an argument is invalid, or the learner demands privacy through its `requires` attribute.
     """
 
     __agentbus_singleton__ = "a node trains one model"
@@ -112,9 +115,9 @@ class Gossip(Agent):
     async def progress(self) -> AsyncGenerator[Done]:
         """Yield the result of each round as this learner completes it, starting with the first round.
 
-        Only the last 1,000 rounds are kept. `Done.counted` lists the learners whose models are in the new model, and
-        `Done.metrics` has the metrics of this learner's own training. The iteration ends after the last round, and
-        raises the same errors as `finished`.
+        Only the results of the last 1,000 rounds are kept. `Done.counted` lists the learners whose models are in the
+        new model, and `Done.metrics` has the metrics of this learner's own training. The iteration ends after the last
+        round, and raises the same errors as `finished`.
         """
         last, hosted = 0, False
         while True:

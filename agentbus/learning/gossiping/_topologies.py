@@ -46,7 +46,7 @@ def ring() -> Graph:
 
 
 def exponential() -> Graph:
-    """Link each learner with the learners at the distances 1, 2, 4 and so on in a circle, in both directions.
+    """Arrange the learners in a circle, and link each to the learners 1, 2, 4, ... places away in both directions.
 
     With `n` learners, each has about ``2 log2(n)`` neighbours, and an update reaches all learners in ``log2(n)`` rounds
     (Assran et al. 2019, who use one-way links).
@@ -72,8 +72,8 @@ class ExplicitGraph:
 def links(to: Links) -> Graph:
     """Define your own one-way links, such as ``links({"a": ["b"], "b": ["c"], "c": ["a"]})``.
 
-    If the links depend on which learners are online, write a function from the sorted names to such a dictionary
-    instead.
+    If the links depend on which learners are online, pass your own function as ``Gossip(graph=...)`` instead. The
+    function receives the learners' names in sorted order, and returns a dictionary like the one above.
 
     Raises:
         ConfigurationError: `to` is not a dictionary from names to lists of names.

@@ -26,14 +26,17 @@ PRECISION = 1e-3
 def epsilon(*, sample: float, sigma: float, rounds: int, delta: float) -> float:
     """Return the privacy loss of one participant when Gaussian noise is added to the sum of each round.
 
-    Google's dp-accounting computes it by Mironov et al. 2019, "Renyi Differential Privacy of the Sampled Gaussian
-    Mechanism". The first call takes a few seconds to import that package.
+    Google's dp-accounting package computes the loss with the method of Mironov et al. 2019, "Renyi Differential Privacy
+    of the Sampled Gaussian Mechanism". The first call takes a few seconds to import that package.
 
     Args:
-        sample: the probability with which each participant is drawn for a round, independently; from 0 to 1.
-        sigma: the noise's standard deviation, as a multiple of the most that one participant adds to the sum.
-        rounds: the number of rounds. Count every round whose result has left the coordinator.
-        delta: the probability with which the bound may fail. Choose less than 1 / participants.
+        sample: the probability that a participant is chosen for a round, from 0 to 1. Each participant is chosen
+            independently.
+        sigma: the noise's standard deviation, as a multiple of the largest contribution that one participant can make
+            to the sum.
+        rounds: the number of rounds. Count every round whose result the coordinator has released.
+        delta: the probability with which the privacy guarantee may fail. Choose a value below 1 divided by the number
+            of participants.
 
     Raises:
         ConfigurationError: an argument is out of its range, or the extra ``privacy`` is missing.
@@ -67,7 +70,7 @@ def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) ->
 
 
 def sigma_for(wanted: float, *, sample: float, rounds: int, delta: float) -> float:
-    """Return the smallest sigma whose `epsilon` is at most `wanted`, to within 0.1%.
+    """Return the smallest noise level `sigma` for which `epsilon` returns at most `wanted`, to within 0.1%.
 
     See `epsilon` for the other arguments and the errors.
     """

@@ -37,12 +37,14 @@ def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, lea
     McMahan et al. 2018, "Learning Differentially Private Recurrent Language Models" (DP-FedAvg).
 
     Args:
-        sigma: the noise's standard deviation in each weight, as a multiple of `clip`; 0 adds none and gives no privacy.
+        sigma: the noise's standard deviation in each weight, as a multiple of `clip`; a value of 0 adds no noise and
+            gives no privacy.
         clip: the greatest Euclidean length of a learner's change, in units of the weights; above 0.
         seed: makes the noise repeatable, for tests; anyone who knows the seed can subtract the noise. Without a seed,
             the noise comes from the operating system's cryptographically secure generator.
-        learners: the sum is divided by this number times the federation's `sample`, however many learners answer. The
-            default is the number of learners in the first round.
+        learners: the number of learners to assume when averaging. The sum of the changes is divided by
+            ``learners * sample``, where `sample` is the argument of `Federation`. The divisor does not depend on how
+            many learners actually answer. The default is the number of learners in the first round.
 
     Raises:
         ConfigurationError: an argument is out of its range.
@@ -135,9 +137,10 @@ def noisy_gradients(
 
     Abadi et al. 2016, "Deep Learning with Differential Privacy" (DP-SGD).
 
-    This protects each example from everyone who receives the learner's updates, including the coordinator, even if
-    they know all other examples. It does not hide that the learner took part, how many examples it has, its metrics,
-    or what many of its examples have in common. A person with several examples in the data is protected less.
+    The noise protects each example from everyone who receives the learner's updates, including the coordinator. The
+    protection holds even against a receiver that knows all other examples. The noise does not hide the learner's
+    participation, its number of examples, its metrics, or patterns that many of its examples share. A person with
+    several examples in the data is protected less.
 
     ::
 
@@ -156,12 +159,12 @@ def noisy_gradients(
             consists of its entries in all these arrays. The batch may be empty.
         sigma: the noise's standard deviation, as a multiple of `clip`.
         clip: the greatest Euclidean length of an example's gradient.
-        batch: how many examples are drawn on average. The sum is divided by this number.
-        rng: makes the noise repeatable, for tests. Without it, the noise comes from the operating system's
-            cryptographically secure generator.
+        batch: the average number of examples in a batch. The sum of the gradients is divided by this number.
+        rng: a random number generator that makes the noise repeatable, for tests. Without this argument, the noise
+            comes from the operating system's cryptographically secure generator.
 
     Returns:
-        Arrays of the shapes of the weights, and of the types of the gradients.
+        A list of arrays that have the same shapes as the weights, and the same data types as the gradients.
 
     Raises:
         ConfigurationError: a number is out of its range, or the arrays differ in their number of examples.

@@ -65,9 +65,11 @@ def masks(threshold: int) -> Masks:
     """Use secure aggregation with masks, so that the coordinator learns only the sum of the learners' changes.
 
     Args:
-        threshold: the fewest learners in a sum. Choose more than the number that may collude with the coordinator.
-            A round raises its threshold to more than half of its learners, so that the coordinator cannot ask two
-            groups for different secrets. If fewer learners remain, the round is repeated.
+        threshold: the minimum number of learners whose changes a sum must include. Choose a value above the number of
+            learners that may collude with the coordinator. If necessary, the threshold for a round is raised to more
+            than half of the round's learners. This stops the coordinator from splitting the learners into two groups,
+            and asking each group for different secrets that remove the masks. If learners drop out and fewer than the
+            threshold remain, the round is repeated.
 
     Raises:
         ConfigurationError: `threshold` is below 2, or the extra ``security`` is not installed.
