@@ -1,6 +1,10 @@
-"""Identities for nodes: keys, enrolments and signed frames.
+"""Identities for nodes: keys, enrolments and signed frames. An *enrolment* is a node's certificate, and the agent that
+hands out enrolments is the *enroller*. Each role, such as ``agent`` or ``observer``, has its own key for signing
+enrolments. Such a key is called an *issuer*. A *frame* is the unit that is sent over the network, and holds one or more
+messages. A *durable* frame holds a durable event, which the broker stores. All other frames are *live*. An *NKEY* is a
+key in the text format of NATS.
 
-A *realm* is one trust domain. An *enrolment* is a node's certificate in a realm.
+A *realm* is one trust domain, and each enrolment is valid in one realm.
 
 * `Identity` connects a node with its credentials, and renews them as `RenewalConfig` specifies.
 * `KeyPair` holds a secret key in the NKEY format of NATS, and prints only the public key. `Kind` is its purpose.

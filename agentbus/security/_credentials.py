@@ -48,17 +48,21 @@ class RealmFile:
 
     Attributes:
         realm: The realm's name.
-        operator, account, system_account: The public NKEYs of the operator and of the two accounts.
-        roles: The signing keys of each role, as public account NKEYs, with the current key first. A previous key stays
-            until the enrolments that it signed have expired.
+        operator: The public NKEY of the realm's NATS operator, whose key signs the realm's NATS accounts.
+        account: The public NKEY of the NATS account to which the realm's nodes connect.
+        system_account: The public NKEY of the NATS system account.
+        roles: Maps each role to its issuers (signing keys), as public account NKEYs. The current key comes first. A
+            previous key stays in the list until the enrolments that it signed have expired.
         urls: The servers, as ``tls://host:port``.
         ca: The realm's certificate authority in PEM format. If it is empty, the system's authorities are trusted.
         tls_first: Whether the servers expect the TLS handshake before they send anything.
-        issued_s: When the operator signed the account that this data comes from, in seconds since 1970. Members reject
-            older data.
+        issued_s: The time at which the operator signed the version of the NATS account that this data comes from, in
+            seconds since 1970. Members reject data that is older than the data they already have.
         former: Replaced signing keys, for verifying durable events that were signed earlier.
-        sites: The realm's sites, each with the seconds for which its identities must outlast a broken uplink.
-        batch_signatures: Whether nodes let durable events share signatures.
+        sites: The realm's sites, which are locations with their own nats-server. Maps each site's name to the number of
+            seconds for which the site must be able to work without its connection to the central server. Enrolments at
+            the site are valid for that much longer.
+        batch_signatures: Whether a node may use one signature for several durable events that it publishes together.
 
     Raises:
         ConfigurationError: A key or a name is not valid.
@@ -88,21 +92,27 @@ class RealmFile:
 
     @property
     def issuers(self) -> Issuers:
-        """The trusted signing keys (32 bytes each), with the role that each key issues."""
+        """Maps each trusted signing key (32 bytes) to the role for which the key signs enrolments."""
         return {key_of(public, Kind.ACCOUNT): role for role, keys in self.roles.items() for public in keys}
 
     def keys_of(self, role: str) -> tuple[bytes, ...]:
-        """Return the keys (32 bytes each) that issue a role, with the current key first. An unknown role has none."""
+        """Return the keys (32 bytes each) that sign the enrolments of a role, with the current key first.
+
+        The result is empty for an unknown role.
+        """
         return tuple(key_of(public, Kind.ACCOUNT) for public in self.roles.get(role, ()))
 
     @property
     def former_issuers(self) -> FormerIssuers:
-        """The replaced signing keys that are trusted for older durable events, each with its role and end time."""
+        """Maps each replaced signing key to its role and to an end time.
+
+        The key is still trusted for durable events that were signed before the end time.
+        """
         return {key_of(former.key, Kind.ACCOUNT): (former.role, former.until_s) for former in self.former}
 
     @property
     def url(self) -> str:
-        """The URLs of all servers as one string, for a transport."""
+        """The URLs of all servers as one comma-separated string, which you can pass to a transport."""
         return ",".join(self.urls)
 
     def as_json(self) -> dict[str, Any]:
@@ -124,7 +134,7 @@ class RealmFile:
 
     @classmethod
     def of_json(cls, told: Mapping[str, Any]) -> Self:
-        """Convert the result of `as_json` back. Raises `ConfigurationError`."""
+        """Create a `RealmFile` from a value that `as_json` returned. Raises `ConfigurationError`."""
         try:
             return cls(
                 realm=str(told["realm"]),
@@ -167,11 +177,14 @@ class Credentials:
 
     Attributes:
         pair: The key pair.
-        jwt: The user JWT, for the broker.
-        enrolment: The signed enrolment (`signed_enrolment`), for other nodes.
+        jwt: The NATS user JWT, with which the node logs in to the broker.
+        enrolment: The signed enrolment (see `signed_enrolment`), with which the node proves its identity to other
+            nodes.
         realm: The public data of the realm.
-        epoch_set: The newest signed voter set that the identity has received, or empty.
-        reentry: Credentials for renewing an expired enrolment. If None, an expired node must enroll like a newcomer.
+        epoch_set: The newest voter set that the identity has received, as signed bytes, or empty. A voter set lists the
+            enrolled identities and their right to vote.
+        reentry: Restricted credentials that only allow the node to renew an expired enrolment. If this is None, a node
+            whose enrolment has expired must enroll again as a new node.
     """
 
     pair: KeyPair

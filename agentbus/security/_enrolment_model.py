@@ -13,12 +13,14 @@ class Enrolment:
 
     Attributes:
         key: The node's Ed25519 public key, 32 bytes.
-        realm, node: The names of the realm and of the node.
+        realm: The realm's name.
+        node: The node's name.
         names: The agents that the node may host, as names or as prefixes that end in ``*``.
-        jobs: The sharding jobs that the node may work on.
+        jobs: The names of the sharded jobs (`ShardJob`) that the node may work on.
         role: The node's role.
-        issued_s, expires_s: Seconds since 1970.
-        issuer: The Ed25519 public key of the role's issuer, 32 bytes.
+        issued_s: The time at which the enrolment was issued, in seconds since 1970.
+        expires_s: The time at which the enrolment expires, in seconds since 1970.
+        issuer: The Ed25519 public key of the issuer that signs this enrolment, 32 bytes.
     """
 
     key: bytes
@@ -32,7 +34,10 @@ class Enrolment:
     jobs: tuple[str, ...] = ()
 
     def hosts(self, name: str) -> bool:
-        """Return whether the node may send under this name, which is its own name or the name of one of its agents."""
+        """Return whether the node may use `name` as the sender of a message.
+
+        A node may use its own name, and the names of the agents that it may host.
+        """
         return name == self.node or any(
             name == pattern or (pattern.endswith("*") and name.startswith(pattern[:-1])) for pattern in self.names
         )

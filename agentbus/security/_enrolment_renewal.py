@@ -86,7 +86,8 @@ class RenewalConfig:
         at: The fraction of the validity period after which to renew.
         jitter: Renew earlier by a random fraction of the validity period, up to this value, so that the nodes of a
             fleet do not all renew at once.
-        retry_s: The first pause between two attempts, in seconds. It doubles up to a tenth of the validity period.
+        retry_s: The pause after the first failed attempt, in seconds. The pause doubles after each further failure, up
+            to a tenth of the validity period.
         timeout_s: The timeout of one attempt, in seconds.
         valid_s: The validity to ask for, in seconds. With 0, the enroller decides.
 

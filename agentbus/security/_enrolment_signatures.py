@@ -21,7 +21,7 @@ DOMAIN = b"agentbus enrolment v1\0"
 SKEW_S = 60
 """Seconds by which the issuer's clock may be ahead of a receiver's."""
 Issuers = Mapping[bytes, str]
-"""The realm's issuers: each public key, 32 bytes, with the role that it issues."""
+"""Maps the public key (32 bytes) of each of the realm's issuers to the role for which that issuer signs enrolments."""
 FormerIssuers = Mapping[bytes, tuple[str, int]]
 """Replaced issuers. Maps each public key to its role, and to the time (seconds since 1970) until which durable
 frames were signed with its enrolments."""
@@ -42,7 +42,7 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
         signed: The result of `signed_enrolment`.
         issuers: The realm's issuers.
         realm: The receiver's realm.
-        now_s: Seconds since 1970.
+        now_s: The time at which the enrolment must be valid, in seconds since 1970.
 
     Raises:
         NotYetTrusted: The issuer is unknown. It may be a new signing key that this node has not learned yet.

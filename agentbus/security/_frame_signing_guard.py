@@ -66,19 +66,25 @@ SHORT = 128
 class GuardCounters:
     """Counts of the frames that a guard has signed, accepted and refused.
 
+    To detect replays, a sender numbers its frames. Each *frame sequence* is numbered separately. A frame sequence
+    consists of the frames that one key signs for one sender name and one subject, during one run of the node.
+
     Attributes:
-        sealed, opened: Signed frames, and accepted frames.
+        sealed: Outgoing frames that the guard has signed.
+        opened: Incoming frames that the guard has accepted.
         forged: Frames that were malformed, altered, moved to another subject, or not signed by the key that they name.
         strangers: Frames whose key has no valid enrolment, or is not enrolled for the sender's name.
         stale: Frames that were issued too long ago, or in the future.
         replayed: Live frames that had arrived before, or were issued before this node started.
-        skipped, late: Live frames that were missing when a later frame of their stream arrived, and those that arrived
-            afterwards. ``skipped - late`` frames are lost or still in transit.
+        skipped: Live frames that were missing when a later frame of the same frame sequence arrived.
+        late: Skipped frames that arrived afterwards. The remaining ``skipped - late`` frames are lost or still in
+            transit.
         again: Durable frames that were redelivered and accepted.
-        copies: Durable frames that had been completed before, or that were stored a second time.
-        forgotten: Durable frames of streams that are no longer remembered. They are copies, or were overtaken by about
-            ten thousand other streams of their key.
-        ignored: Frames of keys that the node's watcher ignores.
+        copies: Durable frames that were refused because they had already been handled, or because they were stored on
+            the broker a second time.
+        forgotten: Durable frames that were refused because the guard no longer remembers their frame sequence. Such a
+            frame is either a copy, or it arrived after about ten thousand newer frame sequences of the same key.
+        ignored: Frames from senders that the node ignores. See `Guard.watcher`.
     """
 
     sealed: int = 0
@@ -109,22 +115,28 @@ class Guard:
     Args:
         pair: The node's key pair.
         enrolment: The node's signed enrolment (`signed_enrolment`), which lists the names that the node may use.
-        issuers: The public keys of the realm's issuers, each with the role that it issues.
+        issuers: Maps the public key of each of the realm's issuers to the role for which that issuer signs enrolments.
         realm: The realm's name.
-        former: Replaced issuers. Durable frames that were signed before the replacement are accepted.
+        former: Issuers that have been replaced, as in `RealmFile.former_issuers`. The guard still accepts their
+            enrolments in durable frames that were signed before the replacement.
         window_s: Seconds for which a live frame is valid.
         skew_s: Seconds by which clocks may differ.
-        durable_s: Seconds for which a durable frame is valid. It must exceed the retention time of the realm's log.
-        capacity: The number of live streams that replay protection remembers.
-        replicas: The number of replicas, in a cluster, of the claims on durable events.
-        clock: Returns seconds since 1970. The default is the node's clock.
+        durable_s: Seconds for which a durable frame is valid. This must be longer than the time for which the broker
+            keeps the realm's durable events.
+        capacity: The number of live frame sequences that the guard remembers in order to detect replays.
+            `GuardCounters` explains frame sequences.
+        replicas: To detect replayed durable events, the guard stores records of the received events on the broker. This
+            is the number of replicas of those records in a cluster.
+        clock: A function that returns the current time in seconds since 1970. The default is the node's clock.
         batch_signatures: Whether durable events that are published together share a signature. Nodes before version
-            0.2.0 cannot read such events. A guard accepts them regardless of this setting.
+            0.2.0 cannot read such events. A guard accepts incoming events with a shared signature regardless of this
+            setting.
 
     Attributes:
-        batch_signatures: The current value of that setting.
+        batch_signatures: Whether durable events that are published together currently share a signature.
         counters: Counts of signed, accepted and refused frames.
-        watcher: The agent that watches senders. See `FrameGuard`.
+        watcher: The agent that decides which senders the node ignores, such as a `Scorekeeper`, or None. See
+            `FrameGuard`.
 
     Raises:
         Unauthorized: The enrolment is not valid, or is for another key.
@@ -178,7 +190,7 @@ class Guard:
         issuers: Issuers | None = None,
         former: FormerIssuers | None = None,
     ) -> None:
-        """Switch to a new enrolment, and also to a new key, issuers and former issuers if they are given.
+        """Switch to a new enrolment. If you pass `pair`, `issuers` or `former`, they replace the current values.
 
         Other nodes accept frames with the old enrolment until it expires. Raises `Unauthorized` if the new enrolment is
         not for this node.
@@ -202,7 +214,10 @@ class Guard:
 
     @property
     def attester(self) -> NodeAttester:
-        """The object that signs provenance statements as this node."""
+        """The object that signs provenance statements with this node's key.
+
+        A provenance statement records who produced an item in the content store.
+        """
         return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
 
     @property
@@ -213,7 +228,7 @@ class Guard:
     # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     def begin(self, transport: Transport, *, realm: str, node: str, clock_us: Callable[[], int]) -> None:
-        """Start the guard when its node starts. Frames that were issued earlier are refused.
+        """Start the guard when its node starts. The guard refuses live frames that were issued before this call.
 
         Raises `ConfigurationError` if the identity belongs to another node.
         """
@@ -238,7 +253,7 @@ class Guard:
             self._positions.close()
 
     def vouch(self, name: str) -> None:
-        """Raise `Unauthorized` if the node may not send under this name now."""
+        """Raise `Unauthorized` if the node may not currently use `name` as the sender of a message."""
         own = self._own
         if not own.speaks_as(name):
             names = ", ".join(own.enrolment.names) or "no agents"
@@ -282,7 +297,10 @@ class Guard:
         return b"".join((self._pair.sign(signable(subject, reply, head, body)), head, body))
 
     def seal_all(self, frames: Sequence[tuple[bytes, str, str]], *, epoch: int) -> list[bytes]:
-        """See `SignatureSharing.seal_all`."""
+        """Like `seal`, but let several durable frames share a signature.
+
+        Each item of `frames` is a tuple of body, subject and sender. See `SignatureSharing.seal_all`.
+        """
         if len(frames) > MAX_LEAVES:
             parts = (frames[start : start + MAX_LEAVES] for start in range(0, len(frames), MAX_LEAVES))
             return [sealed for part in parts for sealed in self.seal_all(part, epoch=epoch)]

@@ -83,7 +83,10 @@ class KeyPair:
 
     @classmethod
     def from_seed(cls, text: str, kind: Kind = Kind.USER) -> Self:
-        """Parse an NKEY seed, such as ``SU...`` for a user. Raises `ConfigurationError`, which never shows the seed."""
+        """Create a key pair from an NKEY seed, which is the secret key as text.
+
+        The seed of a user starts with ``SU``. Raises `ConfigurationError`, whose message never shows the seed.
+        """
         text = text.strip()
         wrong = f"not a {kind.name.lower()}'s NKEY seed, or mistyped. A valid seed starts with S{kind.value}"
         try:
@@ -192,7 +195,7 @@ def read_private(path: Path) -> str:
 
 
 def public_nkey(key: bytes, kind: Kind = Kind.USER) -> str:
-    """Converts a public key of 32 bytes to an NKEY, ``U...`` for a user's."""
+    """Convert a public key of 32 bytes to an NKEY. The NKEY of a user starts with ``U``."""
     body = bytes([kind.prefix]) + key
     return b32encode(body + _checksum(body)).decode().rstrip("=")
 

@@ -47,8 +47,9 @@ class Identity:
         credentials: The initial credentials.
         path: The file in which to store renewed credentials. With None, they are not stored.
         renewal: When to renew the credentials. With None, they are never renewed.
-        clock: Returns seconds since 1970.
-        wire: Creates the transport from the arguments of `NatsTransport`. It can be a subclass, for example.
+        clock: A function that returns the current time in seconds since 1970.
+        wire: A callable that takes the arguments of `NatsTransport` and returns the transport. For example, you can
+            pass a subclass of `NatsTransport`.
 
     Attributes:
         credentials: The newest credentials.
@@ -119,18 +120,24 @@ class Identity:
 
     @property
     def site(self) -> str:
-        """The site at which the node is connected. It is empty at the hub, and in a realm without sites."""
+        """The name of the site (a location with its own nats-server) at which the node is connected.
+
+        The name is empty at the central server (the hub), and in a realm without sites.
+        """
         domain = site_of(self._transport) if self._transport is not None else ""
         return "" if domain == HUB else domain
 
     @property
     def hears_all(self) -> bool:
-        """Whether the node's role may subscribe to the requests for all agents."""
+        """Whether the node's role may subscribe to requests that are addressed to all agents at once."""
         return self.credentials.enrolled.role in ANSWERERS
 
     @property
     def hears_discovery(self) -> bool:
-        """Whether the node's role may subscribe to discovery queries. An approver's node hosts no agents."""
+        """Whether the node's role may subscribe to discovery queries.
+
+        This is false only for the role ``approver``, because an approver's node hosts no agents.
+        """
         return self.credentials.enrolled.role != "approver"
 
     def issuers(self) -> Issuers:
@@ -165,7 +172,7 @@ class Identity:
         return self._transport
 
     async def take(self, credentials: Credentials, *, timeout_s: float = 5.0) -> None:
-        """Store new credentials, and connect with them before the old connection is closed.
+        """Store new credentials, and open a new connection with them before closing the old connection.
 
         Raises:
             ConfigurationError: The credentials belong to another node, or cannot be stored.
@@ -185,7 +192,7 @@ class Identity:
             self._seen = _stamp(self._path)
 
     def found(self) -> Credentials | None:
-        """Return the credentials in the file if another program has replaced them, and otherwise None.
+        """Check whether another program has replaced the credentials in the file. Return the new credentials, or None.
 
         `agentbus identity rotate` and `agentbus realm rotate` replace credentials, for example.
         """
@@ -212,7 +219,7 @@ class Identity:
         self._following.take(credentials.epoch_set)
 
     async def come_back(self) -> Credentials:
-        """Get a new enrolment after the old one has expired, and return the credentials.
+        """Get a new enrolment after the old enrolment has expired, and return the new credentials.
 
         The request goes through the URL that the node itself uses.
 
@@ -229,9 +236,10 @@ class Identity:
             return await renewed(node, held, self._clock(), valid_s=self._valid_s, site=reentering.site)
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
-        """Decrypt a content key that was encrypted for a group.
+        """Decrypt a content key that was encrypted for the members of a group.
 
-        Returns None if this key pair was not a member at that time. Raises `Unauthorized` if the data was altered.
+        A content key is the key with which an item in the content store is encrypted. Returns None if this identity was
+        not a member of the group when the content key was encrypted. Raises `Unauthorized` if the data was altered.
         """
         return unsealed_key(sealed, group=group, pair=self.credentials.pair)
 
@@ -239,14 +247,14 @@ class Identity:
         return Unauthorized(f"the identity of node {self.node!r} has expired{remedy}")
 
     def begin(self, speaker: Speaker) -> None:
-        """Start renewing the credentials and following the voter sets."""
+        """Start renewing the credentials and receiving the realm's new voter sets."""
         if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
             self._following.begin(self._transport)
         if self._renewal is not None:
             self._renewal.begin(speaker)
 
     async def end(self) -> None:
-        """Stop renewing the credentials and following the voter sets."""
+        """Stop renewing the credentials and receiving the realm's new voter sets."""
         await self._following.end()
         if self._renewal is not None:
             await self._renewal.end()

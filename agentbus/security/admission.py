@@ -82,13 +82,16 @@ class Application:
     """A newcomer's request to be enrolled. The enroller has checked that the newcomer holds the key.
 
     Attributes:
-        body: The request as bytes, with key, realm, node, agents and role. All proofs are about these bytes.
-        key: The Ed25519 public key, 32 bytes.
-        realm, node, role: The requested realm, node name and role.
+        body: The encoded request, which names the key, realm, node, agents and role. The vouchers and the proof in
+            `join` are computed over these bytes.
+        key: The newcomer's Ed25519 public key, 32 bytes.
+        realm: The name of the realm that the newcomer wants to join.
+        node: The requested node name.
+        role: The requested role.
         sponsor: The key of the first member that vouches for the newcomer, or empty.
-        vouchers: Members' signatures.
-        join: The result of `join_proof`, for `RealmKey`.
-        solution: The result of `solve`, for `Puzzle`.
+        vouchers: The signatures of the members that vouch for the newcomer.
+        join: The proof that the newcomer knows the join key. `join_proof` computes the proof, and `RealmKey` checks it.
+        solution: The solution of a proof-of-work puzzle. `solve` computes the solution, and `Puzzle` checks it.
         members: The keys of the members that may currently vouch.
     """
 
@@ -119,7 +122,11 @@ class Admitted:
 
 @dataclass(frozen=True, slots=True)
 class Declined:
-    """The decision not to enroll a newcomer, with a readable reason, and with a puzzle if solving it would help."""
+    """The decision not to enroll a newcomer.
+
+    `reason` is a human-readable explanation. If the newcomer must first solve a proof-of-work puzzle, `puzzle` holds
+    that puzzle. Otherwise `puzzle` is None.
+    """
 
     reason: str
     puzzle: Challenge | None = None
@@ -129,7 +136,12 @@ Decision = Admitted | Declined
 
 
 class Admission(Protocol):
-    """The interface of an admission policy."""
+    """The interface of an admission policy.
+
+    A *newcomer* is a node that applies to join a realm. The *enroller* is the agent that receives the application, and
+    enrolls the newcomer if the policy admits it. An existing member can *vouch* for a newcomer by signing the
+    application. A member with a *vote* counts in decisions by quorum, such as whether an agent is faulty.
+    """
 
     def decide(self, application: Application, now: float) -> Decision:
         """Decide on an application. `now` is in seconds since 1970."""
@@ -139,7 +151,7 @@ class Admission(Protocol):
 class AllOf:
     """Admits a newcomer only if all policies admit it. The first policy that declines ends the evaluation.
 
-    Put `Quota` last, because it counts every newcomer that it admits.
+    Put `Quota` last. A quota counts every newcomer that it admits, even if a later policy declines that newcomer.
 
     Args:
         policies: At least one policy, in the order of evaluation.
@@ -167,10 +179,10 @@ def join_proof(secret: str, body: bytes) -> bytes:
 
 
 class RealmKey:
-    """Admits newcomers that know the realm's key.
+    """Admits newcomers that know the realm's join key, which is a shared secret.
 
     Args:
-        secret: The key, or a function that returns the current one.
+        secret: The join key, or a function that returns the current join key.
     """
 
     def __init__(self, secret: str | Callable[[], str]) -> None:
@@ -196,7 +208,10 @@ class RealmKey:
 
 
 def vouch(member: KeyPair, body: bytes, until_s: float) -> Voucher:
-    """Sign a voucher for an application. It is valid until `until_s`, in seconds since 1970."""
+    """Sign a voucher for an application with the key pair `member`.
+
+    `body` is `Application.body`. The voucher is valid until `until_s`, in seconds since 1970.
+    """
     return Voucher(member.key, member.sign(_word(body, int(until_s))), int(until_s))
 
 
@@ -205,11 +220,12 @@ def _word(body: bytes, until_s: int) -> bytes:
 
 
 class Quorum:
-    """Admits newcomers for which k distinct members have signed.
+    """Admits a newcomer if at least `k` different members have vouched for it by signing its application.
 
     Args:
-        k: The number of signatures.
-        members: The members' keys. The default is `Application.members`, the members that the enroller currently knows.
+        k: The number of members that must vouch.
+        members: The public keys of the members that may vouch. The default is `Application.members`, the members that
+            the enroller currently knows.
     """
 
     def __init__(self, k: int, members: Collection[bytes] | None = None) -> None:
@@ -249,11 +265,14 @@ def solve(challenge: bytes, key: bytes, realm: str, bits: int) -> bytes:
 
 
 class Puzzle:
-    """Admits newcomers that show a proof of work over their key, the realm and a nonce from this enroller.
+    """Admits newcomers that solve a proof-of-work puzzle.
 
-    This only slows a Sybil attack. A GPU computes a billion hashes a second, so at 20 bits it creates a thousand
-    identities a second. Use `Quorum`, `Quota` and `Probation` against such attacks. Reference: A. Back, Hashcash
-    (2002).
+    The newcomer must find a hash that starts with `bits` zero bits. The hashed data includes the newcomer's key, the
+    realm's name and a nonce from this enroller.
+
+    A puzzle slows a Sybil attack, but does not stop it. A GPU computes a billion hashes a second, so with ``bits=20``
+    it creates a thousand identities a second. Use `Quorum`, `Quota` and `Probation` against such attacks. Reference: A.
+    Back, Hashcash (2002).
 
     Args:
         bits: The number of leading zero bits in the hash, from 1 to 64.
@@ -277,7 +296,10 @@ class Puzzle:
         return 1 << self.bits
 
     def challenge(self, key: bytes, realm: str, now: float) -> bytes:
-        """Create a nonce for a key. The enroller does not need to remember it."""
+        """Create the nonce for the puzzle of the newcomer with this key.
+
+        The enroller does not need to store the nonce.
+        """
         stamp = int(now * 1000).to_bytes(_STAMP, "big")
         return stamp + self._mac(stamp, key, realm)
 
@@ -312,13 +334,14 @@ class Puzzle:
 class Quota:
     """Limits how many identities one sponsor (the first member that vouches) may bring in during a period.
 
-    Newcomers without a sponsor are counted together. A key that applies again counts once under the same node name, and
-    again under another name.
+    Newcomers without a sponsor are counted together. If a key applies again under the same node name, it is not counted
+    again. If the key applies under another node name, it counts as a further newcomer.
 
     Args:
-        per_sponsor: The number of identities in a period.
+        per_sponsor: The maximum number of newcomers that one sponsor may bring in during a period.
         period_s: The period, in seconds.
-        beyond: ``"decline"`` declines further newcomers, and ``"no vote"`` enrolls them without a vote.
+        beyond: The treatment of newcomers that exceed the quota. ``"decline"`` declines them, and ``"no vote"`` enrolls
+            them without a vote.
     """
 
     def __init__(self, per_sponsor: int, period_s: float, *, beyond: Literal["decline", "no vote"] = "decline") -> None:
@@ -330,8 +353,10 @@ class Quota:
         self._admitted: dict[bytes, deque[tuple[float, bytes]]] = {}
 
     def kept(self) -> dict[bytes, list[tuple[float, bytes]]]:
-        """Return each sponsor's admission times and newcomers. Store them, and pass them to `recall` after a
-        restart."""
+        """Return the newcomers that each sponsor has brought in, with their admission times.
+
+        Store the result, and pass it to `recall` after a restart.
+        """
         return {sponsor: list(times) for sponsor, times in self._admitted.items() if times}
 
     def recall(self, kept: Mapping[bytes, Iterable[tuple[float, bytes]]]) -> None:
@@ -339,7 +364,7 @@ class Quota:
         self._admitted = {sponsor: deque(times) for sponsor, times in kept.items()}
 
     def follow(self, former: bytes, key: bytes) -> None:
-        """Moves a sponsor's counts to its new key."""
+        """Move a sponsor's count of newcomers from its old key `former` to its new key `key`."""
         if former != key and former in self._admitted:
             times = [*self._admitted.pop(former), *self._admitted.get(key, ())]
             self._admitted[key] = deque(sorted(times))
@@ -374,7 +399,7 @@ class Quota:
 
 
 class Probation:
-    """Admits all newcomers, but delays their vote.
+    """Admits all newcomers, but gives each newcomer its vote only after a delay.
 
     Args:
         seconds: The length of the delay.

@@ -51,7 +51,11 @@ class Watch:
 
     @property
     def revision(self) -> int | None:
-        """The revision of the last change received, or None. When all is read, pass it as `after` to resume."""
+        """The revision of the last change that has arrived from the broker, or None.
+
+        To resume later, first read all changes that have arrived, and then pass this revision to `Bucket.watch` as
+        `after`.
+        """
         return self._after
 
     async def __aenter__(self) -> Self:
@@ -81,7 +85,10 @@ class Watch:
         return self._waiting.popleft()
 
     async def next(self, *, timeout_s: float) -> Entry | None:
-        """The next change, or None if none comes within `timeout_s` seconds. Raises as iterating does."""
+        """Return the next change, or None if no change arrives within `timeout_s` seconds.
+
+        Like iteration, this raises `StorageFailed` if the watch paused because its buffer was full, and cannot resume.
+        """
         try:
             async with asyncio.timeout(timeout_s):
                 return await anext(self)

@@ -39,7 +39,7 @@ LOOK_S = 1.0
 
 
 class Bucket:
-    """A key-value `Store` backed by a stream. Create it with `open`.
+    """A key-value `Store` whose data is kept in a stream, an ordered log on the broker. Create it with `Bucket.open`.
 
     Attributes:
         name: The bucket name, prefixed with the realm.
@@ -112,12 +112,15 @@ class Bucket:
 
     @property
     def max_value(self) -> int:
-        """The size of the largest value, in bytes."""
+        """The maximum size of a value, in bytes."""
         return min(self._transport.max_payload, LARGEST) - HEADER_ROOM
 
     @property
     def uplink_hint(self) -> str:
-        """A sentence for errors if the bucket is reached through an uplink, and otherwise an empty string."""
+        """A sentence to add to error messages if the bucket is stored on another server, or else an empty string.
+
+        This applies in a realm with sites, where an *uplink* connects each site's server to the central server.
+        """
         return uplink_hint(self._transport)
 
     async def get(self, key: str) -> Entry | None:
@@ -153,7 +156,10 @@ class Bucket:
         return await self._write(Delete(key, revision))
 
     async def modify(self, key: str, change: Callable[[bytes | None], bytes], *, timeout_s: float | None = None) -> int:
-        """Read, change and write a value, and retry until no other write intervenes.
+        """Replace the value of a key with the result of ``change(value)``.
+
+        `change` receives None if the key has no value. If another writer changes the key between the read and the
+        write, this method reads the key and calls `change` again, until the timeout.
 
         Args:
             key: The key to change.
@@ -181,10 +187,10 @@ class Bucket:
         return tuple(each.sequence for each in stored)
 
     async def purge(self, key: str) -> int:
-        """Remove all revisions of a key, including its deletion marker, and return their number.
+        """Remove all revisions of a key, including its deletion marker, and return the number of revisions removed.
 
-        Watches are not notified. In a realm with identities, agents may not purge. The key is then deleted instead, and
-        the deletion marker expires after 60 s.
+        Watches are not notified. In a realm with identities, agents do not have the permission to purge. This method
+        then deletes the key instead, and the deletion marker expires after 60 s.
         """
         if isinstance(self._transport, RestrictedTransport) and not self._transport.makes_streams:
             await self._write(Delete(key, ttl_s=FORGOTTEN_S))

@@ -35,13 +35,13 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """A write within a commit.
+    """A write to pass to `Store.commit`.
 
     Attributes:
         key: The key.
         value: The new value.
-        expected: The revision that the key's last write must have, 0 if the key must never have been written, or None
-            to write unconditionally.
+        expected: The condition for the write. The commit succeeds only if the key's last write has this revision. Use 0
+            if the key must never have been written, and None to write unconditionally.
         ttl_s: Whole seconds after which the value expires, or None for never.
     """
 
@@ -53,12 +53,13 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """A deletion within a commit.
+    """A deletion to pass to `Store.commit`.
 
     Attributes:
         key: The key.
         expected: The same as `Put.expected`.
-        ttl_s: Whole seconds after which the deletion marker expires, or None for never.
+        ttl_s: A deletion leaves a marker in the store. This is the marker's time to live in whole seconds, or None to
+            keep the marker.
     """
 
     key: str
@@ -69,13 +70,15 @@ class Delete:
 class Store(Protocol):
     """The interface of a key-value store.
 
-    Keys are tokens of ``[A-Za-z0-9_=/-]`` joined by dots. Patterns use the wildcards of NATS. Every method raises
+    A key consists of one or more tokens that are joined by dots. A token may contain the characters
+    ``[A-Za-z0-9_=/-]``. In a pattern, ``*`` matches one token and ``>`` matches all remaining tokens, as in NATS. Each
+    write gets a number, its *revision*, which increases across all keys of the store. Every method raises
     `StorageFailed` if the store does not respond in time, and `SubjectError` for an invalid key.
     """
 
     @property
     def max_value(self) -> int:
-        """The size of the largest value, in bytes."""
+        """The maximum size of a value, in bytes."""
         ...
 
     async def get(self, key: str) -> Entry | None:
@@ -91,7 +94,7 @@ class Store(Protocol):
         ...
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
-        """Write a key that has no value. Raises `Conflict` if it has one."""
+        """Write a value only if the key has no value yet. Otherwise raise `Conflict`."""
         ...
 
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:

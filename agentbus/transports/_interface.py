@@ -118,9 +118,10 @@ class Subscription(Protocol):
 
 
 class Job(Protocol):
-    """One delivery of a stored message, which must be settled once with `ack`, `retry` or `discard`.
+    """One delivery of a stored message to a consumer. It is unrelated to the jobs that agents bid for.
 
-    If a settlement is lost, or the broker dies before recording it, the message is delivered again and is never lost.
+    The receiver must *settle* each delivery once, by calling `ack`, `retry` or `discard`. If that call does not reach
+    the broker, or the broker dies before recording it, the message is delivered again. The message is never lost.
     Settling a second time does nothing.
     """
 
@@ -153,7 +154,7 @@ class Job(Protocol):
         ...
 
     def progress(self) -> None:
-        """Report progress, which restarts the `ack_wait_s` timer."""
+        """Report that the message is still being handled, which restarts the `ConsumerSpec.ack_wait_s` timer."""
         ...
 
 
@@ -213,18 +214,22 @@ class JobView:
 
 
 class Consumption(Protocol):
-    """A running consumer."""
+    """A handle for stopping the deliveries that `Transport.consume` or `Transport.follow` has started."""
 
     def stop(self) -> None:
-        """Stop pulling messages. The receiver is not called again, but delivered jobs can still be settled."""
+        """Stop pulling messages.
+
+        The receiver is not called again, but you can still settle a `Job` that was delivered.
+        """
         ...
 
 
 class Transport(Protocol):
     """One connection to a broker.
 
-    Live messages are delivered at most once, in order for each sender and subject. Stored messages are delivered at
-    least once.
+    A *live* message is sent with `send`, and the broker does not store it. Live messages are delivered at most once, in
+    order for each sender and subject. A *stored* message is written with `store` to a *stream*, which is an ordered log
+    on the broker. Stored messages are delivered at least once.
     """
 
     @property
@@ -268,7 +273,7 @@ class Transport(Protocol):
         ...
 
     def hold(self) -> None:
-        """Announce that more messages follow in this loop iteration, so that they can share one write."""
+        """Announce that more messages follow in this loop iteration, so that the transport can write them together."""
         ...
 
     async def writable(self, *, timeout_s: float = 5.0) -> None:
@@ -285,8 +290,9 @@ class Transport(Protocol):
     async def flush(self, *, timeout_s: float = 5.0) -> None:
         """Wait for a round trip to the broker.
 
-        Afterwards, the broker has processed all earlier messages and subscriptions, and everything that it had
-        delivered to this connection by then has been received. Raises `NotConnected`.
+        When this method returns, the broker has processed all earlier messages and subscriptions of this connection.
+        The transport has also received every message that the broker had sent to it up to that point. Raises
+        `NotConnected`.
         """
         ...
 
@@ -334,7 +340,9 @@ class Transport(Protocol):
     async def store_all(
         self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
     ) -> tuple[Stored, ...]:
-        """Store a batch atomically in one stream that has `StreamSpec.batches`. Retries work as in `store`.
+        """Store several messages atomically in one stream.
+
+        The stream must have `StreamSpec.batches` enabled. Retries work as in `store`.
 
         Args:
             writes: From 1 to `MAX_BATCH` messages, each with a different subject.
@@ -373,8 +381,9 @@ class Transport(Protocol):
     async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
         """Delete the messages that match the pattern `subject`, and return their number.
 
-        If `before` is given, only messages with a lower sequence number are deleted. Deleted messages do not count for
-        `expected`. The outcome of a failed purge is unknown, but a purge can safely be repeated.
+        If `before` is given, only messages with a lower sequence number are deleted. When `store` later checks its
+        `expected` argument, it ignores the deleted messages. If a purge fails, the messages may or may not have been
+        deleted, but you can safely repeat the purge.
         """
         ...
 
@@ -409,7 +418,9 @@ class Transport(Protocol):
     async def consume(
         self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
     ) -> Consumption:
-        """Start consuming, and create the consumer if it does not exist. Consumption continues across reconnects.
+        """Start receiving messages from the consumer that `spec` describes. `receiver` gets a `Job` for each message.
+
+        The consumer is created if it does not exist. Deliveries continue across reconnects.
 
         Raises:
             StorageFailed: The stream does not exist, or a consumer with this name has different filters.
@@ -430,16 +441,19 @@ class Opened(NamedTuple):
     """The verified metadata of a frame that a `FrameGuard` has accepted.
 
     Attributes:
-        source, epoch: The signer, and the epoch of its node.
+        source: The name of the sender that signed the frame.
+        epoch: The start time of the sender's node, which distinguishes one run of that node from another.
         number: The frame's number among the frames with this sender, epoch and subject, starting at 1.
-        skipped: The number of live frames directly before this frame that had not arrived yet.
-        late: Whether a later live frame arrived first.
+        skipped: For a live frame, the number of immediately preceding frames that were still missing when it arrived.
+        late: Whether this live frame arrived after a frame with a higher number.
         key: The public key that signed the frame.
-        speaks_as: Returns whether the signer may send under a name. A frame can hold the replies of several agents.
+        speaks_as: A function that takes a name, and returns whether the signer may send messages under that name. It is
+            needed because one frame can hold the replies of several agents.
         issued_us: The time of the signature by the sender's clock, in microseconds since 1970.
         role: The role for which the sender is enrolled, or empty if the realm has no roles.
-        unheard: None for an accepted frame. If the sender is ignored and its frames are only sampled, this is the
-            number of frames and the number of seconds since the last sample.
+        unheard: None for an accepted frame. If the node ignores a sender, the guard still verifies an occasional frame
+            as a sample. For such a sample, this field holds the number of frames sent and the number of seconds elapsed
+            since the previous sample.
     """
 
     source: str
@@ -459,10 +473,14 @@ class Repeated(Unauthorized):
 
 
 class FrameGuard(Protocol):
-    """Signs frames, encrypts them, or both. An identity implements this protocol.
+    """The interface of an object that signs a node's frames, encrypts them, or both.
+
+    A *frame* is the unit that is sent over the network, and holds one or more messages. An identity provides an
+    implementation, `agentbus.security.Guard`.
 
     Attributes:
-        watcher: Decides which senders are rejected unread, and is notified of violations. The node sets it.
+        watcher: The object that decides whose frames are dropped unread. The guard reports senders' violations to this
+            object. The node sets this attribute.
     """
 
     watcher: Watcher | None
@@ -481,15 +499,17 @@ class FrameGuard(Protocol):
         ...
 
     def vouch(self, name: str) -> None:
-        """Raise `Unauthorized` if the node may not currently send under this name."""
+        """Raise `Unauthorized` if the node may not currently use `name` as the sender of a message."""
         ...
 
     def seal(self, body: bytes, *, subject: str, reply: str, source: str, epoch: int, durable: bool) -> bytes:
-        """Return the protected bytes to send instead of `body`. Raises `Unauthorized`, as `vouch` does."""
+        """Return the signed or encrypted bytes to send instead of `body`. Raises `Unauthorized`, as `vouch` does."""
         ...
 
     def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
-        """Verify a frame for `subject`, and return its body and metadata. Raises `Unauthorized` if it is not trusted.
+        """Verify a frame that arrived on `subject`, and return its body and metadata.
+
+        Raises `Unauthorized` if the frame is not trusted.
 
         Args:
             ear: Identifies the subscription. A node may receive the same frame once for each subscription.
@@ -498,10 +518,11 @@ class FrameGuard(Protocol):
         ...
 
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
-        """Check whether a durable frame is new to a consumer.
+        """Check whether a durable frame, which comes from a stream, is new to a consumer or is a duplicate.
 
-        `then` is called later, in the order of the `claim` calls, with the job and None if the job should be handled.
-        Otherwise it gets `Repeated` for a duplicate, or `Unauthorized` for a frame that must never be handled.
+        The result is reported later by calling ``then(job, error)``, in the order of the `claim` calls. `error` is None
+        if the job should be handled, `Repeated` for a duplicate, and `Unauthorized` for a frame that must never be
+        handled.
         """
         ...
 

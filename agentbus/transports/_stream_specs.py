@@ -52,7 +52,7 @@ FOREVER = default(0.0)
 class StreamLimits:
     """The limits of a stream of durable messages. When any limit is reached, the oldest messages are dropped.
 
-    An existing stream adopts the limits that you set, and keeps its own values for the others.
+    If the stream already exists, only the limits that you set are changed.
 
     Attributes:
         max_bytes: The size in bytes including headers, or -1 for no limit. The server reserves this space when it
@@ -61,8 +61,8 @@ class StreamLimits:
         max_messages: The number of messages, or -1 for no limit.
         duplicate_window_s: The number of seconds for which message ids are deduplicated, at least 0.1.
         replicas: The number of replicas in a cluster, from 1 to 5.
-        shrink: Whether these limits may make an existing stream lose messages or replicas. By default, the stream keeps
-            any existing limit that is higher.
+        shrink: Whether the limits of an existing stream may be lowered, which can delete messages or replicas. By
+            default, they are only raised.
     """
 
     max_bytes: int = default(256 << 20)
@@ -94,7 +94,7 @@ class StreamSource:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamSpec:
-    """The settings of a stream, which holds the messages that `store` sends to its subjects.
+    """The settings of a stream. A stream holds the messages that `Transport.store` sends to the stream's subjects.
 
     Attributes:
         name: The name, which must match ``[A-Za-z0-9_-]+``.
@@ -107,17 +107,21 @@ class StreamSpec:
         message_ttl: Whether `store` may set a time to live.
         refuse_when_full: Whether a full stream rejects new messages with `StorageFailed` instead of dropping the
             oldest.
-        shrink: Whether `limits` and `per_subject` may make an existing stream lose messages or replicas. If False, the
-            stream keeps any existing limit that is higher.
-        revision: The revision of agentbus's settings for this stream, which is stored with the stream.
-        revised: Limits that are applied once to a stream of a lower revision, even if its limits were customized.
-        sources, mirror: The streams whose messages nats-server copies into this stream. This attribute and the
-            following ones serve realms with sites, and ``memory://`` ignores them.
-        rename: A pattern of subjects, and the pattern under which their messages are stored.
+        shrink: Whether `limits` and `per_subject` may lower the limits of an existing stream, which can delete messages
+            or replicas. If False, the stream keeps any existing limit that is higher.
+        revision: The version number of the settings that agentbus uses for this stream. The number is stored with the
+            stream.
+        revised: Limits, by name, to apply once to an existing stream whose stored `revision` is lower. These limits
+            apply even if the stream's limits were customized.
+        sources: The streams whose messages nats-server copies into this stream. This field and all following fields are
+            for realms with sites, which are locations with their own nats-server. ``memory://`` ignores these fields.
+        mirror: The stream of which nats-server keeps a copy in this stream, or None.
+        rename: A pair of subject patterns. A message whose subject matches the first pattern is stored under the
+            subject that the second pattern gives.
         metadata: Strings that are stored with the stream.
         first_sequence: The sequence number at which a new stream starts, or 0 for the usual start at 1.
-        exact: Whether `sources` and `metadata` replace those of an existing stream. By default, they only apply where
-            the stream has none.
+        exact: Whether `sources` and `metadata` replace the values that an existing stream already has. By default, they
+            only fill in values that the stream lacks.
     """
 
     name: str
@@ -139,7 +143,10 @@ class StreamSpec:
     exact: bool = False
 
     def beside(self, there: StreamSpec) -> StreamSpec:
-        """Return the settings to request for an existing stream whose current settings are `there`."""
+        """Merge these settings with `there`, the current settings of an existing stream.
+
+        Returns the settings to request from the broker.
+        """
         mine, its = self.limits, there.limits
         asked = {name: self._asked(name, getattr(mine, name), getattr(its, name)) for name in _LIMITS}
         if self.revision > there.revision:
@@ -152,7 +159,10 @@ class StreamSpec:
         )
 
     def kept(self, there: StreamSpec) -> list[str]:
-        """Describe the explicit limits that a stream with the settings `there` ignores because it would lose data."""
+        """Return a description of each limit that you set, but that is not applied because the stream would lose data.
+
+        `there` holds the current settings of the existing stream.
+        """
         asked = self.beside(there)
         pairs = [(name, getattr(self.limits, name), getattr(asked.limits, name)) for name in _LIMITS]
         pairs.append(("per_subject", self.per_subject, asked.per_subject))
@@ -176,9 +186,10 @@ class StreamState:
     """The current state of a stream.
 
     Attributes:
-        messages, size: The number of messages, and their size in bytes.
-        first, last: The sequence numbers of the oldest and the newest message. In an empty stream, `last` is `first` -
-            1.
+        messages: The number of messages in the stream.
+        size: The total size of the messages, in bytes.
+        first: The sequence number of the oldest message.
+        last: The sequence number of the newest message. In an empty stream, `last` is ``first - 1``.
         limits: The limits of the stream.
     """
 
@@ -190,7 +201,7 @@ class StreamState:
 
     @property
     def fullest(self) -> tuple[str, float]:
-        """The name of the limit that is closest to being reached, and its used fraction from 0 to 1."""
+        """The name of the limit that is closest to being reached, and the fraction of it in use, from 0 to 1."""
         limits = self.limits
         shares = {"max_bytes": self.size / limits.max_bytes, "max_messages": self.messages / limits.max_messages}
         return max(shares.items(), key=lambda share: share[1])
@@ -211,14 +222,17 @@ class DetailedPosition(Position):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerSpec:
-    """The settings of a durable consumer, whose position in a stream is shared by all processes that use its name.
+    """The settings of a durable consumer, which is the broker's record of how far a stream has been read.
+
+    All processes that use the same consumer name share one position in the stream.
 
     Attributes:
         stream: The name of the stream.
         name: The name of the consumer, which must match ``[A-Za-z0-9_-]+``.
         filters: The subject patterns to consume.
-        ack_wait_s: Seconds without `Job.progress` after which an unsettled job is redelivered.
-        max_in_flight: The maximum number of unsettled jobs that this transport pulls.
+        ack_wait_s: The number of seconds that the receiver has to settle a `Job` with `ack`, `retry` or `discard`.
+            After this time, the broker delivers the message again. Each call of `Job.progress` restarts the timer.
+        max_in_flight: The maximum number of jobs that this transport has fetched but that are not settled yet.
     """
 
     stream: str

@@ -1,4 +1,5 @@
-"""Human-in-the-loop approvals: calls that wait until a person has signed an approval.
+"""Human-in-the-loop approvals: calls that wait until a person has signed an approval. A *call* is a request to an
+``@rpc`` behavior, or a language model's call of a tool. Each kind of approval has a name, such as ``payments``.
 
 * `Approvals` is the agent that asks people. Host one on each node that has an ``@rpc(..., approval="payments")``.
 * `ApprovalDecided` is the event that reports the outcome of each call. Its topic is the approval's name.

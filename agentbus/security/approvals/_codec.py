@@ -101,7 +101,9 @@ def decode_answer(body: bytes) -> Answer:
 def answer_to(
     reply: WaitingReply, call: WaitingCall, *, approved: bool, reason: str, at_us: int, payload_sha256: bytes
 ) -> Answer:
-    """Makes an answer to a waiting call, to be signed with `signed_answer`.
+    """Create an answer to a waiting call. Sign the result with `signed_answer`.
+
+    `reply` is a node's list of waiting calls, and `call` is the entry of that list that you want to answer.
 
     Args:
         payload_sha256: The SHA-256 of the request that the person has seen; compute it from ``call.payload``.

@@ -43,11 +43,12 @@ class ApprovalsConfig:
 
     Attributes:
         wait_s: The longest time that a call waits. The wait ends earlier if the requester stops waiting.
-        keep_s: How long the realm's storage keeps a tool call, and an answer that arrived while no requester was
-            waiting.
-        pending: The maximum number of pending calls. A further requester gets `Busy`.
+        keep_s: How long the realm's storage keeps a language model's tool call that needs approval. An answer that
+            arrives while no requester is waiting is kept equally long.
+        pending: The maximum number of pending calls. Further calls fail with `Busy`.
         pending_each: The maximum number of pending calls from one sender.
-        remembered: The number of decided calls that are remembered, to recognize a second answer.
+        remembered: The number of decided calls that the agent remembers, so that it can recognize a second answer to
+            the same call.
         skew_s: Seconds by which a person's clock may be ahead or behind.
     """
 

@@ -31,10 +31,10 @@ class Subject:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """A person's answer.
+    """A person's decision to approve or refuse one call.
 
     Attributes:
-        about: The call.
+        about: The fields that identify the call, including the hash of its request.
         approved: Whether the person approves.
         reason: The person's explanation, which may be empty.
         at_us: The time of the answer by the person's clock, in microseconds since 1970.
@@ -71,7 +71,7 @@ class Call:
 
 
 class Outcome(Enum):
-    """The outcome of a call."""
+    """The way in which a call's wait for approval ended."""
 
     APPROVED = "approved"
     REFUSED = "refused"

@@ -33,18 +33,22 @@ REVOKED = "its requester was revoked, or its enrolment has expired"
 class Approvals(Agent):
     """Asks people for their approval, and verifies their signed answers.
 
-    Host one on each node whose agents have an ``@rpc(..., approval="payments")``. A call waits here until an authorized
-    person approves or refuses it (``agentbus approve``), its requester stops waiting, or `ApprovalsConfig.wait_s` has
-    passed. Before an approved call runs, the decision is published as `ApprovalDecided`, with the approval's name as
+    Host an `Approvals` agent on each node whose agents have a behavior that needs approval, such as
+    ``@rpc(..., approval="payments")``. A call waits in this agent until an authorized person approves or refuses it
+    with ``agentbus approve``. The wait also ends when the requester stops waiting, or after `ApprovalsConfig.wait_s`
+    seconds. Before an approved call runs, the decision is published as `ApprovalDecided`, with the approval's name as
     the topic.
 
     When the node or this agent stops, pending calls fail with `Busy`. The tool calls of language models are also kept
-    in the realm's storage. When such a call is repeated, it finds any answer that people have given meanwhile.
+    in the realm's storage. If such a tool call is submitted again, any answer that a person has given in the meantime
+    applies to it.
 
     Args:
-        approvers: The public NKEYs (``U...``) of people who may approve anything on this node.
-        issuers: The realm's issuers, for verifying people's enrolments. An enrolment must have the role `role`, and
-            list the approval among its names. Pass `Identity.issuers` to follow the rotation of signing keys.
+        approvers: The public keys, in the NKEY format of NATS (``U...``), of the people who may approve anything on
+            this node.
+        issuers: The keys that sign the realm's enrolments (certificates). With this argument, a person may also approve
+            a call if their enrolment has the role given in `role`, and lists the approval's name in `Enrolment.names`.
+            Pass the method `Identity.issuers`, so that the agent still has the current keys after a key rotation.
         role: The role of the people who approve.
         config: Timeouts and limits.
         durable: Publish `ApprovalDecided` as a durable event, and run an approved call only after the event is stored.
@@ -85,7 +89,10 @@ class Approvals(Agent):
         return lambda: self._withdraw(id)
 
     async def keep_asking(self, question: Question, call: str, asked: Callable[[], object]) -> None:
-        """Wait for a person, or find an answer that was given meanwhile. See `agentbus.approvals.KeepingDesk`."""
+        """Wait until a person approves a call. If the same call was submitted and answered earlier, use that answer.
+
+        See `agentbus.approvals.KeepingDesk`.
+        """
         ctx, keeper = self._opened(question)
         place, id = keeper.shelf.reserve(call), ""  # noqa: A001
         answered: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()

@@ -25,7 +25,7 @@ def digest(signed: bytes) -> bytes:
 
 
 def signed_epoch_set(epoch: EpochSet, issuer: KeyPair) -> bytes:
-    """Return a 64-byte signature followed by the encoded set.
+    """Sign the voter set `epoch`, and return the 64-byte signature followed by the encoded set.
 
     Raises `Unauthorized` if the set is not valid, or names a different issuer.
     """

@@ -31,13 +31,15 @@ class Member:
     """One enrolled identity in the enroller's register.
 
     Attributes:
-        key: Its Ed25519 public key, 32 bytes.
-        node: Its node's name.
-        role: Its role.
-        issued_s, until_s: The start and end of the enrolment's validity, in seconds since 1970.
-        sponsor: Its sponsor's key; empty for none.
+        key: The member's Ed25519 public key, 32 bytes.
+        node: The name of the member's node.
+        role: The member's role.
+        issued_s: The time at which the enrolment was issued, in seconds since 1970.
+        until_s: The time at which the enrolment expires, in seconds since 1970.
+        sponsor: The public key of the member's sponsor, or empty if the member has no sponsor.
         votes_from_s: The time at which the member gets its vote, in seconds since 1970, or None for never.
-        by_hand_s: The time of the last enrolment by hand, in seconds since 1970. Earlier enrolments cannot be renewed.
+        by_hand_s: The time at which the operator last enrolled this member by hand (see `RealmFolder.enroll`), in
+            seconds since 1970. Enrolments that were issued before this time cannot be renewed.
     """
 
     key: bytes
@@ -50,22 +52,22 @@ class Member:
     by_hand_s: float = 0.0
 
     def votes(self, now_s: float) -> bool:
-        """Return whether the member has a vote at this time."""
+        """Return whether the member has a vote at the time `now_s`."""
         return self.votes_from_s is not None and self.votes_from_s <= now_s
 
     def seat(self, now_s: float) -> Seat:
-        """Return the member's seat in a voter set that is issued at this time."""
+        """Return the member's seat in a voter set that is issued at the time `now_s`."""
         return Seat(key=self.key, node=self.node, sponsor=self.sponsor, votes=self.votes(now_s))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EpochSet:
-    """A voter set: the enrolled identities of a realm, until the next set.
+    """A voter set, which lists the enrolled identities of a realm. It applies until the next set is issued.
 
     Attributes:
         realm: The realm's name.
         number: The serial number, which starts at 1 and increases.
-        issued_s: Seconds since 1970, by the enroller's clock.
+        issued_s: The time at which the set was issued, in seconds since 1970 by the enroller's clock.
         issuer: The public key that signs the realm's sets, 32 bytes.
         previous: The SHA-256 of the previous signed set, or empty for the first set.
         seats: The seats, ordered by key. No key and no node appears twice.

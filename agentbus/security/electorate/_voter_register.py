@@ -23,9 +23,11 @@ class Register:
 
     Args:
         realm: The realm's name.
-        issuer: The key pair that signs its sets.
-        last: The set that was issued last, and its bytes.
-        members: The members at that time, as `members` returned them. All other seats of `last` are dropped.
+        issuer: The key pair that signs the voter sets.
+        last: To continue after a restart, pass the most recent result of `issue`, which is a voter set and its signed
+            bytes.
+        members: The value that the attribute `members` had when `last` was issued. If an identity has a seat in `last`
+            but is not listed here, the identity loses its seat.
         remembered_s: Seconds for which expired members are remembered.
     """
 
@@ -47,7 +49,7 @@ class Register:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members, ordered by key, including recently expired members whose name is still free."""
+        """The members, ordered by key, including recently expired members whose node name no other key has taken."""
         names = {member.node for member in self._members.values()}
         lapsed = {key: each for key, each in self._lapsed.items() if each.node not in names}
         return tuple(member for _, member in sorted({**lapsed, **self._members}.items()))
@@ -61,7 +63,11 @@ class Register:
         return next((member for member in self._members.values() if member.node == node), None)
 
     def check(self, key: bytes, node: str, now: float) -> None:
-        """Raise `Refused` if another key has this name, this key has another name, or no seat is left."""
+        """Check that `key` can be enrolled under the node name `node`.
+
+        Raises `Refused` if another key is enrolled under that name, if `key` is enrolled under another name, or if the
+        register is full.
+        """
         self.expire(now)
         known, holder = self._members.get(key), self.holder(node)
         if known is not None and known.node != node:
@@ -74,7 +80,10 @@ class Register:
             raise Refused(f"{MAX_SEATS} identities are enrolled, which is the maximum")
 
     def admit(self, application: Application, admitted: Admitted, now: float, *, until_s: float = inf) -> None:
-        """Enroll a key. A key that is already enrolled keeps its sponsor and its vote. Raises as `check`."""
+        """Enroll a key. A key that is already enrolled keeps its sponsor and its vote.
+
+        Raises `Refused` in the same cases as `check`.
+        """
         self.check(application.key, application.node, now)
         known = self._members.get(application.key)
         if known is not None:
@@ -95,9 +104,10 @@ class Register:
     ) -> None:
         """Renew a node's enrolment.
 
-        If `key` differs from `former`, the former key permanently loses its seat. A node that is not in the register
-        gets a seat without a vote. Raises as `check`, and also if the enrolment had expired (`late`) and is not
-        remembered.
+        `former` is the key of the enrolment that is being renewed. If `key` differs from `former`, the former key
+        permanently loses its seat. A node that is not in the register gets a seat without a vote. Pass ``late=True`` if
+        the enrolment has already expired. Raises `Refused` in the same cases as `check`, and also if `late` is true and
+        the register no longer remembers the member.
         """
         self.expire(now)
         holder = self.holder(node)
@@ -113,8 +123,11 @@ class Register:
         self._members[key] = replace(known, key=key, role=role, issued_s=now, until_s=until_s)
 
     def check_proof(self, key: bytes, issued_s: float) -> None:
-        """Raise `Refused` if the key was enrolled by hand after `issued_s`, which may have removed names, jobs or a
-        role."""
+        """Check that an enrolment that was issued at `issued_s` may still be renewed.
+
+        Raises `Refused` if the operator has enrolled the key by hand since then, because the operator may have taken
+        away agent names, jobs or a role.
+        """
         known = self._members.get(key) or self._lapsed.get(key)
         if known is not None and issued_s < known.by_hand_s:
             raise Refused(f"node {known.node!r} was enrolled by hand since then. Use the newer identity.")
@@ -146,7 +159,7 @@ class Register:
         self._lapsed = {each.key: each for each in sorted(lapsed, key=lambda each: each.until_s)[-MAX_SEATS:]}
 
     def next_deadline(self) -> float | None:
-        """Return the time at which the next probation or enrolment ends, or None."""
+        """Return the next time at which a member gets its vote or an enrolment expires, or None if there is none."""
         told = {seat.key for seat in self._last.seats if seat.votes} if self._last else set[bytes]()
         due = [
             member.votes_from_s
@@ -157,7 +170,7 @@ class Register:
         return min(due, default=None)
 
     def issue(self, now_s: float) -> tuple[EpochSet, bytes]:
-        """Return the current set and its signed bytes. If nothing has changed, this is the previous set."""
+        """Return the current set and its signed bytes. A new set is issued only if something has changed."""
         self.expire(now_s)
         seats = tuple(member.seat(now_s) for _, member in sorted(self._members.items()))
         if len(seats) > MAX_SEATS:  # This can follow a merge of two registers. A partial set is better than none.

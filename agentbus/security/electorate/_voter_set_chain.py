@@ -19,9 +19,10 @@ MAX_FORKS = 16
 
 
 class Fork(NamedTuple):
-    """Two signed sets that have the same number, or disagree about a predecessor.
+    """Two signed voter sets that contradict each other.
 
-    Anybody who knows the enroller's key can verify this evidence.
+    Either the two sets have the same number, or the later set names a different predecessor than the earlier set.
+    Anybody who knows the enroller's public key can verify that the enroller has signed both.
     """
 
     one: bytes
@@ -33,12 +34,12 @@ class Electorate:
 
     Args:
         realm: The realm's name.
-        issuer: The public key that signs the realm's sets, 32 bytes; or a function that returns the keys that may sign
-            now.
+        issuer: The public key (32 bytes) of the signer of the realm's voter sets. You can also pass a function that
+            returns the public keys of all currently valid signers.
         signed: The initial set, as signed bytes.
 
     Attributes:
-        epoch: The newest set; None before the first.
+        epoch: The newest voter set, or None if no set is known yet.
         signed: The newest set's bytes, with the signature.
         forks: The first 16 pairs of conflicting sets.
 
@@ -60,7 +61,7 @@ class Electorate:
             self.take(signed)
 
     def take(self, signed: bytes) -> EpochSet:
-        """Accept a later set. Passing the current set again changes nothing.
+        """Verify a newer signed voter set, and make it the current set. Passing the current set again changes nothing.
 
         Raises:
             Unauthorized: The set is not from the enroller, is not later, or conflicts with the current set. A conflict

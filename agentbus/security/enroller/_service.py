@@ -61,17 +61,19 @@ SITES_S = 5.0
 class Enroller(Agent):
     """Enrolls nodes in a realm, and publishes which nodes have a vote.
 
-    Host one in each realm. If there are two, only one of them issues voter sets.
+    The enroller publishes the votes as a *voter set*, which is a signed list of the realm's identities. Host one
+    enroller in each realm. If there are two enrollers, only one of them issues voter sets.
 
     Args:
         folder: The realm's ``enroller/`` folder. It is read for each request, so a revocation takes effect at once.
         admission: Policies (`security.admission`) that must all admit a newcomer. The default comes from
             ``admission.json`` in the folder, which normally demands the join key.
-        terms: What newcomers may request. By default, the names of escrow ledgers are reserved.
-        valid_s: The longest validity that is granted, in seconds.
+        terms: The roles, names and jobs that new nodes may request. By default, a new node may not request the name of
+            an escrow ledger.
+        valid_s: The longest validity period that the enroller gives an enrolment, in seconds.
         streams: The limits of the realm's streams. The default has three replicas if there are enough servers.
-        bucket_bytes: The size of each bucket and of each escrow ledger.
-        clock: Returns seconds since 1970.
+        bucket_bytes: The size of each bucket and escrow ledger for which `Layout.rooms` sets no size.
+        clock: A function that returns the current time in seconds since 1970.
     """
 
     __agentbus_singleton__ = "each copy would enforce the admission limits separately"

@@ -46,18 +46,24 @@ def create(
 ) -> RealmFolder:
     """Create a realm in a folder.
 
+    The folder receives the realm's keys, certificates and server configurations. Use the returned `RealmFolder` to
+    administer the realm.
+
     Args:
-        folder: The path, which must not hold a realm yet.
+        folder: The path of the folder. The folder must not hold a realm yet.
         layout: The realm's name, buckets, jobs and ledgers.
-        now_s: Seconds since 1970.
-        hosts: The servers' names or addresses, one for each or one for all. They are in the certificate.
+        now_s: The current time, in seconds since 1970.
+        hosts: The host names or addresses of the servers. Give one host for each server, or a single host for all
+            servers. The hosts are written into the servers' TLS certificate.
         port: The first server's port. Further servers on the same host use the following ports.
         ports: A port for each server, instead of `port`.
         servers: The number of servers. Two or more form a cluster.
         listen: The address that servers listen on.
         limits: The limits of each server.
-        log: The servers' log file, relative to their folder; empty for standard error.
-        admission: The conditions for newcomers; by default the join key.
+        log: The path of each server's log file, relative to that server's folder. If the path is empty, the servers log
+            to standard error.
+        admission: The conditions that a new node must meet to join the realm. By default, the node must know the
+            realm's *join key*, a shared secret that this function generates.
 
     Raises:
         ConfigurationError: There is a realm already, or a value is not valid.

@@ -40,9 +40,9 @@ class Wanted:
         key: The node's public key, 32 bytes.
         node: The node's name.
         role: The node's role.
-        names: The agents that it may host, or ``*`` alone for any. Patterns such as ``courier-*`` are not possible,
-            because the broker does not support them.
-        jobs: The sharding jobs that it may work on.
+        names: The names of the agents that the node may host. The single name ``*`` allows any agent. Patterns such as
+            ``courier-*`` are not possible, because the broker does not support them.
+        jobs: The names of the sharded jobs that the node may work on.
 
     Raises:
         SubjectError, ConfigurationError: A name is not valid, or is a pattern.

@@ -60,7 +60,12 @@ LOCK_S = 30.0
 
 
 class RealmFolder:
-    """The operator's folder of a realm, with methods to enroll, revoke, rotate keys and reconfigure servers.
+    """The folder that holds a realm's keys and settings. The realm's operator uses it to administer the realm.
+
+    The methods enroll nodes, revoke and rotate keys, and reconfigure servers. A realm has three NATS accounts. Nodes
+    connect to the *users' account*. The *streams' account* holds the stored data. The operator's commands use the
+    *system account*. NATS describes each account in a JWT that the operator signs. Several methods change the users'
+    account, and return its new JWT. `now_s` is always the current time, in seconds since 1970.
 
     Attributes:
         folder: The folder's path.
@@ -82,12 +87,15 @@ class RealmFolder:
 
     @property
     def enroller(self) -> Path:
-        """The folder that an enroller needs."""
+        """The subfolder to pass to `Enroller`."""
         return self.folder / "enroller"
 
     @property
     def joiner(self) -> Path:
-        """The file of the identity that may only ask for an enrolment."""
+        """The identity file of the *joiner*.
+
+        New nodes first connect with this identity, which may only ask for an enrolment.
+        """
         return self.folder / JOINER
 
     def server(self, number: int = 1) -> Path:
@@ -95,7 +103,7 @@ class RealmFolder:
         return self._servers.server(number)
 
     def offline(self, name: str, kind: Kind) -> KeyPair:
-        """Load a key from ``offline/``. Raises `ConfigurationError`."""
+        """Load a key from the subfolder ``offline/``, which only the operator needs. Raises `ConfigurationError`."""
         if not (self.folder / "offline").is_dir():
             raise ConfigurationError(
                 f"{self.folder / 'offline'} is missing. This command needs the offline keys, so bring it back first."
@@ -109,11 +117,11 @@ class RealmFolder:
         return signing_key(self.enroller, role)
 
     def account_jwt(self, now_s: int) -> str:
-        """The users' account as a JWT, signed by the operator now."""
+        """Return the JWT of the users' account, newly signed with the operator's key."""
         return users_account_jwt(self.state, self.offline, now_s)
 
     def write(self, state: RealmState, now_s: int) -> str:
-        """Store a new state and the files derived from it, and return the account's new JWT."""
+        """Store a new state and the files derived from it, and return the new JWT of the users' account."""
         now_s = max(now_s, state.public.issued_s)  # Members reject an account that is older than the one they know.
         public = replace(state.public, issued_s=now_s)
         self.state = state = replace(state, public=public)
@@ -134,11 +142,15 @@ class RealmFolder:
         return jwt
 
     def streams_jwt(self, now_s: int, *, servers: int = 0, connections: int = 0) -> str:
-        """The streams' account as a JWT, signed by the operator now; see `accounts`."""
+        """Return the JWT of the streams' account, newly signed with the operator's key.
+
+        `servers` is the number of servers whose storage the streams may use, by default all. `connections` is the
+        number of clients that the account accepts.
+        """
         return streams_account_jwt(self.state, self.offline, now_s, servers=servers, connections=connections)
 
     def accounts(self, jwt: str, now_s: int, *, full: bool, servers: int = 0, connections: int = 0) -> str:
-        """Return the text of ``accounts.conf``.
+        """Return the text of ``accounts.conf``, the server configuration file that holds the accounts' JWTs.
 
         Args:
             jwt: The JWT of the users' account.
@@ -157,12 +169,12 @@ class RealmFolder:
             yield
 
     def sign_anew(self, now_s: int) -> str:
-        """Regenerate the files derived from the realm's state, and return the account's new JWT."""
+        """Regenerate the files derived from the realm's state, and return the new JWT of the users' account."""
         with self.exclusive():
             return self.write(self.state, now_s)
 
     def revoke(self, user: str, now_s: int, *others: str) -> str:
-        """Permanently revoke users' keys, and return the account's new JWT.
+        """Permanently revoke users' keys, and return the new JWT of the users' account.
 
         Even an enroller that does not know of the revocation cannot admit these keys again.
         """
@@ -173,7 +185,7 @@ class RealmFolder:
             return self.write(replace(self.state, revoked=revoked), now_s)
 
     def change(self, layout: Layout, now_s: int, *, batch_signatures: bool | None = None) -> str:
-        """Replaces the realm's buckets, jobs and ledgers; returns the account's new JWT.
+        """Replace the realm's buckets, jobs and ledgers, and return the new JWT of the users' account.
 
         Args:
             batch_signatures: Whether durable events may share signatures. With None, the setting stays as it is.
@@ -185,9 +197,11 @@ class RealmFolder:
             return self.write(replace(self.state, layout=layout, public=public), now_s)
 
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
-        """Adopt the revocations in the servers' account claims, which may come from another copy of this folder.
+        """Copy the servers' list of revoked keys into this folder.
 
-        Raises `ConfigurationError` if this copy has missed a new signing key.
+        `claims` is the decoded JWT of the users' account, as the servers have it. It can list keys that were revoked
+        with another copy of this folder. Raises `ConfigurationError` if the servers have a newer signing key that this
+        copy lacks.
         """
         with self.exclusive():
             public, revoked = self.public, revocations(claims)
@@ -206,11 +220,12 @@ class RealmFolder:
                 self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
 
     def rotate(self, role: str, now_s: int, *, keep: bool = True) -> str:
-        """Give a role a new signing key, and return the account's new JWT.
+        """Give a role a new signing key, and return the new JWT of the users' account.
 
-        The enroller's and the joiner's identities in this folder are valid for a year. They are rewritten so that they
-        know the new key. They are signed by the previous key, which members already know, or by the new key if the
-        previous key is revoked.
+        This folder holds the identity files of the enroller and the joiner, which are valid for a year. Both files are
+        rewritten to include the new key. If one of these identities has the rotated role, it is enrolled again. Its
+        enrolment is signed with the previous key, which members already know. With ``keep=False``, the previous key is
+        revoked, so the new key signs the enrolment instead.
 
         Args:
             keep: Whether identities issued by the current key stay valid until they expire. If False, they are
@@ -258,13 +273,14 @@ class RealmFolder:
 
     @property
     def certificate(self) -> str:
-        """The servers' certificate, PEM. Raises `ConfigurationError`."""
+        """The servers' TLS certificate in PEM format. Raises `ConfigurationError`."""
         return self._servers.certificate()
 
     def renew(self, now_s: int, hosts: Sequence[str] = ()) -> datetime:
-        """Issue a new key and certificate for the servers from the same authority, and return the expiry time.
+        """Issue a new TLS key and certificate for the servers, and return the certificate's expiry time.
 
-        Running servers use the certificate after they have reloaded their configuration.
+        The certificate authority stays the same. Running servers use the new certificate after they have reloaded their
+        configuration.
 
         Args:
             now_s: Seconds since 1970.
@@ -288,13 +304,13 @@ class RealmFolder:
             self.write(replace(self.state, public=replace(self.public, urls=urls)), now_s)
 
     def check_growth(self, servers: int, hosts: Sequence[str]) -> None:
-        """Raises `ConfigurationError` if `grow` could not do this."""
+        """Raises `ConfigurationError` if `grow` cannot be run with these arguments."""
         hosts_of_servers(hosts or [host_of(self.public.urls[0])], servers)
         self.ca_key()
         hosts_of(self.certificate)
 
     def grow(self, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> None:
-        """Reconfigure a single server as a cluster. The data of its streams must have been migrated before.
+        """Reconfigure a single server as a cluster. Migrate the data of the server's streams before you call this.
 
         Args:
             servers: The number of servers.
@@ -313,7 +329,7 @@ class RealmFolder:
         self.renew(now_s, each)
 
     def streams_user(self, now_s: int) -> tuple[KeyPair, str]:
-        """Create a user of the streams' account for a migration, and return its key pair and JWT."""
+        """Create a temporary user of the streams' account for a data migration, and return its key pair and JWT."""
         return temporary_user(self.offline("streams", Kind.ACCOUNT), now_s, MOVE_S)
 
     def system_user(self, now_s: int) -> tuple[KeyPair, str]:
@@ -321,10 +337,11 @@ class RealmFolder:
         return temporary_user(self.offline("system", Kind.ACCOUNT), now_s, SYSTEM_S)
 
     def enroll(self, pair: KeyPair, wanted: Wanted, now_s: int, valid_s: int) -> Credentials:
-        """Enroll a key by hand, with the role's signing key.
+        """Enroll a key by hand, without asking an enroller. The role's signing key signs the enrolment.
 
-        The node's name belongs to this key from now on. An `agent` has a vote from the next voter set. Raises
-        `ConfigurationError`, for example for an unknown role or job, or a revoked key.
+        The node's name belongs to this key from now on. A node with the role `agent` gets a vote when the enroller next
+        issues a voter set, the signed list of the realm's identities. Raises `ConfigurationError`, for example for an
+        unknown role or job, or a revoked key.
         """
         self.check(wanted)
         if (public := public_nkey(wanted.key, Kind.USER)) in self.state.revoked:
@@ -357,7 +374,7 @@ class RealmFolder:
         )
 
     def check(self, wanted: Wanted) -> None:
-        """Raises `ConfigurationError` for an unknown role or job."""
+        """Raise `ConfigurationError` if `wanted` names a role or a job that the realm does not have."""
         self.signing(wanted.role)
         if missing := {*wanted.jobs} - {*self.state.layout.jobs}:
             raise ConfigurationError(
@@ -365,7 +382,11 @@ class RealmFolder:
             )
 
     def add_token(self, key: bytes, token: Token) -> None:
-        """Register a one-time token by its public key. Raises `ConfigurationError`."""
+        """Register a one-time token, with which one new node can enroll.
+
+        `key` is the token's public key, and `token` describes the enrolment that it grants. Raises
+        `ConfigurationError`.
+        """
         with open_books(self.enroller) as books:
             books.tokens = {**books.tokens, key: token}
 

@@ -71,14 +71,18 @@ class Layout:
 
     Attributes:
         realm: The realm's name.
-        buckets: Maps each bucket's name to the patterns of the keys that agents may write. In a pattern, ``{agent}`` is
-            the name of each agent that the node hosts. All agents may read all keys. A lease is such a key.
-        jobs: Sharding jobs (`ShardJob`). Nodes that are enrolled for a job read and write its streams and leases.
-        escrows: Names of escrow ledgers. Nodes that are enrolled for an agent of a ledger's name write it; all agents
-            read it. No newcomer gets such a name by the join key.
-        rooms: Sizes in bytes of buckets and escrow ledgers, by name. For others the enroller decides.
-        former_jobs, former_escrows: Removed jobs and ledgers. Nodes that were enrolled for them may not use them any
-            more.
+        buckets: Maps each bucket's name to the patterns of the keys that agents may write. In a pattern, ``{agent}``
+            stands for the name of any agent that the writing node hosts. All agents may read all keys. A lease is
+            stored as a key in a bucket, so the patterns also apply to leases.
+        jobs: The names of the sharded jobs (`ShardJob`). A node that is enrolled for a job may read and write that
+            job's streams and leases.
+        escrows: The names of the escrow ledgers, which hold payments between agents. All agents may read a ledger. A
+            node may write to a ledger only if the node is enrolled to host an agent with the same name as the ledger. A
+            node that joins with the realm's join key cannot get such a name.
+        rooms: Maps the name of a bucket or an escrow ledger to its size in bytes. The enroller chooses the size of any
+            bucket or ledger that is not listed.
+        former_jobs: The names of removed jobs. Nodes that were enrolled for these jobs may no longer use them.
+        former_escrows: The names of removed ledgers. Nodes that were enrolled for these ledgers may no longer use them.
 
     Raises:
         SubjectError, ConfigurationError: A name or a pattern is not valid, or two buckets have the same name.
@@ -117,8 +121,8 @@ class Layout:
     def streams(self) -> dict[str, tuple[str, ...]]:
         """Every stream of the realm, with the subjects that agents may store in it.
 
-        The streams hold durable events, dead letters, claims on signed events, the content of large events, voter sets,
-        the history, sharding jobs, buckets and escrow ledgers.
+        The streams hold durable events, dead letters, the records that detect replays of signed events, the content of
+        large events, voter sets, the history that nodes write for monitoring, sharded jobs, buckets and escrow ledgers.
         """
         realm = self.realm
         found: dict[str, tuple[str, ...]] = {

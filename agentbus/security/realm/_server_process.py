@@ -52,13 +52,15 @@ async def serve_realm(
     websocket_port: int | None = None,
     websocket_origins: Sequence[str] = (),
 ) -> AsyncGenerator[RealmServer]:
-    """Run the realm's first server while the context is open. The server also ends if this process is killed.
+    """Run the realm's first server inside an ``async with`` block. The server also ends if this process is killed.
 
     Args:
-        websocket_port, websocket_origins: As in `ServerOptions`, but with TLS and on the server's own address.
+        websocket_port: The port for WebSocket connections from web pages, or None for no WebSocket support. Unlike with
+            `ServerOptions`, the port uses TLS and listens on the server's own address.
+        websocket_origins: The origins of the web pages that may connect, as in `ServerOptions`.
 
     Raises:
-        ServerFailed: The server did not start. The message holds the end of its output.
+        ServerFailed: The server did not start. The error message includes the end of the server's output.
     """
     folder = realm.server()
     config = "server.conf"

@@ -1,4 +1,7 @@
-"""Peer scoring as in GossipSub v1.1, and the agent that keeps the scores."""
+"""Peer scoring as in GossipSub v1.1, and the agent that keeps the scores. A node counts the good and bad conduct of
+each sender, and computes a score from those counters. Senders are identified by their public keys. The counters decay
+over time. If a key's score falls too low, the key is *graylisted*, which means that the node drops its messages unread.
+"""
 
 from __future__ import annotations
 

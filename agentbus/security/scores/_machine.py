@@ -25,16 +25,19 @@ from ._model import BROKEN, FLOOD, FORGED, INVALID, KEPT, KINDS, Departed, Did, 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
-    """A counter's settings. It adds ``weight * max(0, min(c, cap) - free) ** power`` to a score.
+    """The settings of one counter in a peer score.
 
-    The counter c grows by one each time, and is multiplied by ``decay`` each interval; below `decay_to_zero` it is 0.
+    A counter with the value ``c`` adds ``weight * max(0, min(c, cap) - free) ** power`` to the score. The value grows
+    by one each time that the counted conduct occurs. At each decay step, the value is multiplied by the factor
+    `ScoreConfig.decay`. A value below `ScoreConfig.decay_to_zero` becomes 0.
 
     Attributes:
         weight: Positive for good behavior, and negative for faults.
-        lifetime_s: Seconds after which a single event is forgotten.
-        cap: The largest count. It limits how long a fault lasts, see `ScoreConfig.recovery_s`.
-        free: The count up to which nothing is added.
-        power: 1, or 2 to make the tenth event weigh more than the first.
+        lifetime_s: The number of seconds in which a count of 1 decays to 0.
+        cap: The largest value of the counter. The cap limits how long misbehavior affects the score. See
+            `ScoreConfig.recovery_s`.
+        free: The counter does not affect the score until its value exceeds this number.
+        power: The exponent, 1 or 2. With 2, each further occurrence changes the score more than the previous one.
     """
 
     weight: float
@@ -59,37 +62,47 @@ class Parameter:
 
     @property
     def most(self) -> float:
-        """The amount that it adds at its cap."""
+        """The amount that the counter adds to the score when its value is `cap`."""
         return self.adds(self.cap)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScoreConfig:
-    """Counters and thresholds of peer scores. Names in brackets come from GossipSub v1.1.
+    """Counters and thresholds of peer scores. Labels such as P2 are the parameter names in GossipSub v1.1.
 
     The score of a key is ``min(kept_cap, sum over topics of weight * kept) + sum over topics of weight * (broken +
-    invalid + flood) + forged + siblings``. An unknown key has 0.
+    invalid + flood) + forged + siblings``. In this formula, ``weight`` is the topic's weight from `topics`, and each
+    counter's name stands for the amount that the counter adds (see `Parameter`). An unknown key has a score of 0.
 
     Attributes:
-        kept: Promises kept (P2).
-        broken: Promises broken (P3b, squared).
-        invalid: Signed frames that had to be rejected (P4, squared).
-        flood: Messages above the sender's rate limit, measured in seconds of its allowance (P7, squared beyond what is
-            free). A sender at ten times its rate is graylisted after 7 s, and at a hundred times its rate after less
-            than 1 s.
-        forged: Frames in the key's name that the key did not sign. Anybody can forge them, so they must never push a
-            key below a threshold. ``forged.most >= gossip`` is checked.
-        siblings: The identities with the same sponsor, including the key itself (P6, squared beyond what is free). This
-            is off by default. Enable it with a limit, as in ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0,
-            free=8.0, power=2)``. It never decays, so `lifetime_s` is not used.
-        kept_cap: The most that kept promises add, so that no node can save up credit for an attack.
+        kept: The counter of jobs that the sender won and completed (P2).
+        broken: The counter of jobs that the sender accepted but did not complete, or answered wrongly (P3b). The count
+            is squared.
+        invalid: The counter of frames that the sender signed, but that had to be rejected (P4). The count is squared.
+        flood: The counter of messages above the sender's rate limit (P7). The number of excess messages is divided by
+            the permitted rate per second, and the part of the count above `Parameter.free` is squared. A sender at ten
+            times its permitted rate is graylisted after 7 s. At a hundred times the rate, it is graylisted in less than
+            1 s.
+        forged: The counter of frames that claim to come from the key, but that the key did not sign. Anybody can forge
+            such frames, so they must never push a key's score below a threshold. The settings must therefore satisfy
+            ``forged.most >= gossip``.
+        siblings: The counter of identities that have the same sponsor as the key, including the key itself (P6). The
+            part of the count above `Parameter.free` is squared. This counter is off by default. To penalize more than 8
+            identities per sponsor, for example, pass
+            ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0, free=8.0, power=2)``. This counter never decays, so
+            `lifetime_s` is not used.
+        kept_cap: The maximum that completed jobs (`kept`) can add to a score, so that no node can save up credit for an
+            attack.
         topics: The weights of individual topics, such as message types. All other topics count as one topic of weight
             1.
         decay_interval_s: Seconds between two decay steps.
-        decay_to_zero: Below that a counter is 0; ``decay = decay_to_zero ** (decay_interval_s / lifetime_s)``.
-        gossip: A score below which a key has no vote, and its reports about others are ignored.
-        publish: A score below which it gets no work.
-        graylist: A score below which its messages are dropped unread.
+        decay_to_zero: A counter that decays below this value becomes 0. The value also determines the decay factor,
+            which is ``decay_to_zero ** (decay_interval_s / lifetime_s)``.
+        gossip: The first threshold. A key with a lower score has no vote, and its reports about other nodes should be
+            ignored.
+        publish: The second threshold. A key with a lower score should get no jobs. To enforce this, check
+            `Scorekeeper.level` when you choose the winner of a job.
+        graylist: The third threshold. A key with a lower score is graylisted, so its messages are dropped unread.
         max_keys: The number of remembered keys. The keys with the best scores are forgotten first.
     """
 
@@ -128,14 +141,15 @@ class ScoreConfig:
             raise ConfigurationError(f"topics={dict(self.topics)}: use weights of 0 or more")
 
     def decay(self, parameter: Parameter) -> float:
-        """The factor that multiplies a counter at each interval."""
+        """Return the factor by which a counter with these settings is multiplied at each decay step."""
         return self.decay_to_zero ** (self.decay_interval_s / parameter.lifetime_s)
 
     @property
     def recovery_s(self) -> float:
-        """Seconds after which all faults of an inactive key are forgotten.
+        """The number of seconds that it takes to forget all misbehavior of a key, if the key does nothing further.
 
-        This is the maximum of ``lifetime_s * (1 + log(cap) / log(1 / decay_to_zero))``, plus two decay intervals.
+        This is the largest value of ``lifetime_s * (1 + log(cap) / log(1 / decay_to_zero))`` among the counters, plus
+        two decay intervals.
         """
         shrink = log(1 / self.decay_to_zero)
         parameters = (self.kept, self.broken, self.invalid, self.flood, self.forged)
@@ -191,7 +205,10 @@ class Scores:
     # -- events and time -----------------------------------------------------------------------------------------------
 
     def handle(self, event: Event, now: float) -> list[Moved]:
-        """Apply an event, and return the changes of level. An unknown kind counts as `BROKEN`."""
+        """Apply a `Did`, `Introduced` or `Departed` event, and return the resulting changes of level.
+
+        A `Did` event of an unknown kind counts as ``"broken"``.
+        """
         match event:
             case Did():
                 return self._did(event, now)
@@ -201,7 +218,7 @@ class Scores:
                 return self._departed(event.key, now)
 
     def tick(self, now: float) -> list[Moved]:
-        """Applies decay, and forgets keys without counts."""
+        """Decay the counters, and forget the keys whose counters are all 0."""
         moved = self._judge(tuple(self._low), now)
         for key, record in list(self._records.items()):
             self._decay(record, now)

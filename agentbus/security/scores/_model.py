@@ -13,7 +13,11 @@ KINDS: tuple[str, ...] = (KEPT, BROKEN, INVALID, FLOOD, FORGED)
 
 
 class Level(IntEnum):
-    """How far a key is trusted."""
+    """How far a key is trusted.
+
+    A key starts at `FULL`. It is `UNBELIEVED` while its score is below `ScoreConfig.gossip`, `IDLE` below
+    `ScoreConfig.publish`, and `GRAYLISTED` below `ScoreConfig.graylist`.
+    """
 
     GRAYLISTED = 0
     """Its messages are dropped unread."""
@@ -26,13 +30,14 @@ class Level(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Did:
-    """Event: a key has done something.
+    """An event that reports a sender's good or bad conduct to `Scores.handle`.
 
     Attributes:
-        key: Its public key, 32 bytes.
-        kind: One of `KINDS`.
-        count: How many times.
-        topic: The topic of the event, which need not be listed in the settings.
+        key: The sender's public key, 32 bytes.
+        kind: The counter to increase: ``"kept"``, ``"broken"``, ``"invalid"``, ``"flood"`` or ``"forged"``.
+            `ScoreConfig` describes the counters.
+        count: The amount to add to the counter.
+        topic: The topic under which the conduct is counted. The topic need not be listed in `ScoreConfig.topics`.
     """
 
     key: bytes
@@ -42,14 +47,20 @@ class Did:
 
 
 class Introduced(NamedTuple):
-    """Event: a key is enrolled, with its sponsor's key; empty for none."""
+    """An event that reports to `Scores.handle` that a key is enrolled.
+
+    `sponsor` is the public key of its sponsor, or empty if it has no sponsor.
+    """
 
     key: bytes
     sponsor: bytes = b""
 
 
 class Departed(NamedTuple):
-    """Event: a key is no longer enrolled. Its counts stay until they have decayed."""
+    """An event that reports to `Scores.handle` that a key is no longer enrolled.
+
+    The key's counters are kept until they have decayed.
+    """
 
     key: bytes
 
@@ -59,14 +70,14 @@ Event = Did | Introduced | Departed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moved:
-    """Effect: a key's level has changed.
+    """A change of a key's `Level`. `Scores.handle` and `Scores.tick` return such changes.
 
     Attributes:
-        key: Its public key.
+        key: The public key whose level has changed.
         level: The new level.
         before: The old level.
-        score: Its score.
-        why: The kind of fault that lowers the score most.
+        score: The key's score.
+        why: The name of the counter that lowers the score most.
     """
 
     key: bytes

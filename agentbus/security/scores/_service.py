@@ -33,12 +33,14 @@ CONVICTED = 2.0
 class Scorekeeper(Agent):
     """Scores the senders of incoming frames, and decides which senders the node ignores.
 
-    It is a `Watcher` and a `peers.Electorate`: a key below the first threshold has no vote here.
+    This agent implements `Watcher`, so its node reports the conduct of senders to it. It also implements
+    `peers.Electorate`, and `votes` returns False for a key whose score is below `ScoreConfig.gossip`.
 
     Args:
         config: The settings.
-        electorate: The voter set, which links nodes to keys, and keys to sponsors; by default the electorate of the
-            node's identity. Without one, only reports about keys count, and reports about names do not.
+        electorate: The voter set, in which the agent looks up each node's key and each key's sponsor. The default is
+            the electorate of the node's identity. Without an electorate, `saw` ignores reports that identify the sender
+            by its agent name instead of its key.
 
     Attributes:
         scores: The scores.
@@ -68,8 +70,10 @@ class Scorekeeper(Agent):
         return True
 
     def saw(self, sender: Principal, deed: str, count: float = 1.0, topic: str = "") -> None:
-        """See `Watcher.saw`. Reports about a name, and not a key, count only for kept and broken promises, because the
-        name in an unsigned message is only a claim.
+        """Record that a sender did something `count` times. See `Watcher.saw`.
+
+        If `sender` is an agent name instead of a key, only the deeds ``"kept"`` and ``"broken"`` are counted, because
+        the sender's name in an unsigned message can be forged.
 
         Args:
             topic: The topic of the event. See `ScoreConfig.topics`.
@@ -88,7 +92,11 @@ class Scorekeeper(Agent):
         return self.scores.level(seat.key) if seat else Level.FULL
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Whether a node has a vote here. See `agentbus.peers.Electorate`."""
+        """Return whether a node's vote counts on the scorekeeper's node.
+
+        The voting node must be at the level `FULL`. If there is a voter set, that node must also have a vote in the
+        set. See `agentbus.peers.Electorate`.
+        """
         if self._electorate is not None and not self._electorate.votes(node, key):
             return False
         return (self.level(node) if key is None else self.scores.level(key)) is Level.FULL

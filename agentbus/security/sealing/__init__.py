@@ -1,4 +1,6 @@
-"""End-to-end encryption of payloads, for one recipient or for a group.
+"""End-to-end encryption of payloads, for one recipient or for a group. To *seal* a message is to encrypt it. The
+members of a group share a key, which an agent called the *keeper* (`GroupKeeper`) creates and distributes. Each version
+of the group's key is called an *epoch*. An *NKEY* is a key in the text format of NATS, such as `KeyPair.public`.
 
 * `seal` and `unseal` encrypt for one recipient, who is identified by an Ed25519 public key.
 * `GroupKeeper` is the agent that rotates a group's key when its membership changes. `GroupMember` encrypts with it.

@@ -25,7 +25,7 @@ SIGNED = b"agentbus sealed for a group v1\0"
 
 
 def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: str = "") -> Sealed:
-    """Encrypts a message for the members of an epoch.
+    """Encrypt a message with the group key in `epoch`, for the members that have this key.
 
     Raises:
         Unauthorized: The sender is not a member.
@@ -45,11 +45,11 @@ def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: 
 
 
 def unseal_in_group(sealed: Sealed, kind: type[M], epoch: Epoch, *, context: str = "") -> M:
-    """Decrypt a member's message of this epoch. Afterwards, ``sealed.sender`` is authenticated.
+    """Decrypt a member's message with the group key in `epoch`. If this succeeds, you can trust ``sealed.sender``.
 
     Raises:
         Unauthorized: The message was altered, is not from a member, or has a different epoch, type or context.
-        SchemaMismatch: Its content can't be read as that type.
+        SchemaMismatch: The decrypted bytes are not a message of the type `kind`.
     """
     if (sealed.group, sealed.epoch) != (epoch.group, epoch.number) or sealed.to:
         raise Unauthorized(f"not sealed for group {epoch.group!r} in epoch {epoch.number}")

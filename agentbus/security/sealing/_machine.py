@@ -22,9 +22,9 @@ class GroupConfig:
         keep_s: Seconds for which a replaced key still decrypts messages that were in transit.
         kept: How many replaced keys are kept.
         members: The maximum number of members.
-        ask_s: Seconds after which a member without a key asks for it again.
-        tell_s: Seconds between two announcements of the current key's version. A member that has missed it asks for the
-            key.
+        ask_s: The number of seconds that a member waits for the group's key before it requests the key again.
+        tell_s: The interval at which the keeper announces the current epoch, in seconds. A member that does not have
+            the key of the announced epoch then requests it.
     """
 
     keep_s: float = 30.0
@@ -49,9 +49,9 @@ class GroupKeys:
 
     Args:
         group: The group's name.
-        first: The number of the first epoch. It must exceed all numbers that the keeper used before a restart, as
-            microseconds since 1970 do.
-        new_key: Returns 32 cryptographically secure random bytes.
+        first: The number of the first epoch. It must exceed all numbers that the keeper used before a restart. The
+            current time in microseconds since 1970 is a suitable value.
+        new_key: A function that returns 32 cryptographically secure random bytes.
         config: The settings.
     """
 
@@ -65,7 +65,10 @@ class GroupKeys:
         self._config = config or GroupConfig()
 
     def handle(self, event: Members | Asked, now: float) -> list[Effect]:
-        """Returns the keys to send. A membership that has not changed sends none."""
+        """Handle a new list of members or a member's request for the key, and return the keys to send.
+
+        If the list of members has not changed, there is nothing to send.
+        """
         if isinstance(event, Members):
             return self._members(event.keys)
         if self.epoch is None or event.member not in self.epoch.members:
@@ -116,11 +119,14 @@ class KeyRing:
         return known[1] if known is not None else None
 
     def next_deadline(self) -> float | None:
-        """When the next replaced key is to be forgotten."""
+        """Return the time at which the oldest replaced key expires, or None if no replaced key is kept."""
         return next((until_s for until_s, _ in self._replaced.values()), None)
 
     def handle(self, event: Learned | LeftOut | Tick, now: float) -> list[Refusal]:
-        """Apply a keeper's announcement whose signature has been verified, or a tick."""
+        """Apply an announcement from the keeper, or a `Tick` event, which only removes expired keys.
+
+        The caller must already have verified the announcement's signature.
+        """
         self._forget(now)
         if isinstance(event, Learned):
             return self._learned(event.epoch, now)

@@ -14,7 +14,7 @@ class Epoch:
         group: The group's name.
         number: The version number, which increases with each epoch.
         members: The members' Ed25519 public keys.
-        key: 32 random bytes, which never appear in the `repr`.
+        key: The group's secret key, 32 random bytes. It never appears in the `repr`.
     """
 
     group: str

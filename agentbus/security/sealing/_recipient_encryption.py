@@ -35,7 +35,7 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
 
     Args:
         to: The recipient's Ed25519 public key, 32 bytes.
-        sender: The sender's key pair; the recipient will know who it was.
+        sender: The sender's key pair. The recipient can verify that the message comes from this key.
         context: A string that both sides know, such as a job's id. It is not sent, and decryption needs the same
             string.
 
@@ -48,7 +48,7 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
 
 
 def unseal(sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None = None, context: str = "") -> M:
-    """Decrypt a message for this key pair. Afterwards, ``sealed.sender`` is authenticated.
+    """Decrypt a message that was encrypted for the key pair `pair`. If this succeeds, you can trust ``sealed.sender``.
 
     Args:
         kind: The expected message type.
@@ -57,7 +57,7 @@ def unseal(sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None
 
     Raises:
         Unauthorized: The message was altered, or has a different recipient, type, sender or context.
-        SchemaMismatch: Its content can't be read as that type.
+        SchemaMismatch: The decrypted bytes are not a message of the type `kind`.
     """
     if sealed.group or sealed.to != pair.key:
         whom = f"group {sealed.group!r}" if sealed.group else "another"

@@ -43,8 +43,8 @@ class GroupKeeper(Agent):
 
     Args:
         group: The group's name.
-        pair: The keeper's key pair; members accept only keys that it has signed.
-        members: The first members, as public NKEYs.
+        pair: The keeper's key pair. Members accept a group key only if it was signed with this key pair.
+        members: The initial members, as public NKEYs.
         config: The settings.
 
     Raises:
@@ -67,7 +67,7 @@ class GroupKeeper(Agent):
         self._told_s = 0.0
 
     async def set_members(self, members: Collection[str]) -> None:
-        """Sets the group's members, as public NKEYs. Any change makes a new key.
+        """Sets the group's members, as public NKEYs. If the members have changed, the keeper creates a new key.
 
         Raises:
             ConfigurationError: A key is not valid, or there are too many members. Nothing has changed.
@@ -133,7 +133,9 @@ class GroupKeeper(Agent):
 
 
 class GroupMember(Agent):
-    """Holds a group's key while the keeper counts it as a member, and encrypts and decrypts with it.
+    """Receives a group's key from the keeper, and uses the key to encrypt and decrypt messages.
+
+    This agent holds the current key only as long as the keeper lists its public key among the members.
 
     Args:
         group: The group's name.
@@ -180,7 +182,7 @@ class GroupMember(Agent):
         return epoch
 
     def unseal(self, sealed: Sealed, kind: type[M], *, context: str = "") -> M:
-        """Decrypt a member's message. Afterwards, ``sealed.sender`` is authenticated.
+        """Decrypt a member's message as the type `kind`. If this succeeds, you can trust ``sealed.sender``.
 
         Raises:
             Unauthorized: The message was altered, is not from a member, has a different group, type or context, or its
@@ -201,13 +203,18 @@ class GroupMember(Agent):
         return unseal_in_group(sealed, kind, epoch, context=context)
 
     def seal_content_key(self, key: bytes) -> bytes:
-        """Encrypt a content key for the current members, for ``content.put(..., group=)``. Raises as `seal`."""
+        """Encrypt a content key for the group's current members.
+
+        A content key is the key with which an item in the content store is encrypted. ``content.put(..., group=)`` uses
+        this method. Raises the same errors as `seal`.
+        """
         return sealed_key(key, epoch=self._current(), sender=self._pair)
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
         """Decrypt a content key that was encrypted for a group.
 
-        Returns None if this key pair was not a member at that time. Raises `Unauthorized` if the data was altered.
+        Returns None if this key pair was not a member of the group when the content key was encrypted. Raises
+        `Unauthorized` if the data was altered.
         """
         return unsealed_key(sealed, group=group, pair=self._pair)
 

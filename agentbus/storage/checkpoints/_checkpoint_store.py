@@ -47,13 +47,18 @@ class _Slot:
 class Checkpoints:
     """Saves and loads checkpoints in a store.
 
+    Each checkpoint is saved under a name, such as the name of the agent whose state it holds.
+
     Args:
-        store: The store. It needs room for `keep` copies of the largest state of each name.
-        version: The version of the state format. A checkpoint of another version needs `upgrade` or `downgrade`.
-        upgrade: Converts a state of an older version to `version`, or returns None to drop it.
-        keep: The number of checkpoints to keep of each name, at least 2.
-        max_bytes: The size of the largest state.
-        downgrade: Converts a state of a later version to `version` after a rollback, or returns None to drop it.
+        store: The key-value store. For each name, the store needs room for `keep` copies of the largest state.
+        version: The version of the state format. To load a checkpoint of another version, you must pass `upgrade` or
+            `downgrade`.
+        upgrade: A function that takes a state of an older version, and that version's number. It returns the state in
+            the format of `version`, or None to drop the state.
+        keep: The number of checkpoints to keep for each name, at least 2.
+        max_bytes: The maximum size of a state.
+        downgrade: A function like `upgrade`, but for a state of a newer version. You need it after you roll your
+            program back to an earlier release.
     """
 
     def __init__(
@@ -133,8 +138,8 @@ class Checkpoints:
     async def claim(self, name: str) -> Checkpoint | None:
         """Load a checkpoint and save it again, so that every other writer of this name gets `Conflict`.
 
-        If there is no checkpoint, this returns None and claims nothing. It raises the errors of `load` and `save`, and
-        `Conflict` only after five attempts.
+        If there is no checkpoint, this returns None and claims nothing. It raises the same errors as `load` and `save`.
+        If another writer saves first, this method tries again, and raises `Conflict` only after five attempts.
         """
         for attempt in range(1, CLAIMS + 1):
             found = await self.load(name)

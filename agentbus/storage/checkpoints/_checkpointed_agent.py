@@ -27,14 +27,17 @@ TICK_S = 1.0
 
 @runtime_checkable
 class Checkpointed(Protocol):
-    """The interface of objects with checkpoints: they return their state, and restore it."""
+    """The interface of an object whose state can be saved in a checkpoint and restored later."""
 
     def snapshot(self) -> bytes | Message:
         """Return the state as bytes or as a protobuf message. This must have no side effects."""
         ...
 
     def restore(self, state: bytes) -> None:
-        """Restore a state from an earlier `snapshot`. A protobuf message arrives serialized."""
+        """Restore a state from an earlier `snapshot`.
+
+        If `snapshot` returned a protobuf message, `state` is that message serialized as bytes.
+        """
         ...
 
 
@@ -42,9 +45,10 @@ class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
     Attributes:
-        checkpoint_bucket: The name of the bucket. By default all agents of a realm share one.
+        checkpoint_bucket: The name of the bucket that stores the checkpoints. By default, all agents of a realm share
+            one bucket.
         checkpoint_every_s: Seconds between saves, at least 1. An unchanged state is not saved again.
-        checkpoint_version: The version of the state format. When the format changes, raise it and implement
+        checkpoint_version: The version of the state format. When the format changes, increase this number and implement
             `upgrade_checkpoint`.
         checkpoint_replicas: The number of copies of the bucket in a cluster.
         checkpoint_bucket_bytes: The size of the bucket. It needs room for two copies of each agent's largest state.
@@ -85,8 +89,11 @@ class CheckpointedAgent(Agent):
         )
 
     def downgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
-        """Convert the state that a later release saved, after that release was rolled back. Return None to drop the
-        state, so that the agent starts without one."""
+        """Convert a state that was saved with a newer `checkpoint_version` to the current format.
+
+        You need this method after you roll your program back to an earlier release. Return None to drop the state, so
+        that the agent starts without one.
+        """
         raise CheckpointInvalid(
             f"it is of version {version}, and {type(self).__name__} has checkpoint_version={self.checkpoint_version}. "
             "After a rollback, write downgrade_checkpoint(self, state, version), which returns the state in this "

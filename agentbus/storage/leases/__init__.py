@@ -1,4 +1,6 @@
-"""Leases with fencing tokens. A lease has one holder at a time, and its token lets others refuse former holders.
+"""Leases with fencing tokens. A *lease* is a distributed lock that has one holder at a time. The holder must renew the
+lease regularly. Otherwise the lease becomes *stale*, and another agent can take it over. Each new holder gets a higher
+number, its *fencing token*. Other systems can check the token to reject late writes from a former holder.
 
 * `Leases` and `Lease` acquire, hold and release leases in any store with compare-and-set.
 * `LeaseMachine` is the pure state machine that makes the decisions.

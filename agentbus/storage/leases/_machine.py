@@ -47,6 +47,10 @@ LEAST_S = 0.001
 class LeaseMachine:
     """Decides when to acquire, renew and release the lease of one key.
 
+    This state machine does no I/O. You pass *events* to `handle`, such as the result of a read, or a `Tick` when time
+    has passed. `handle` returns *effects*. An effect is either a store operation to perform, or a notification that the
+    lease was acquired or lost.
+
     Args:
         me: The agent that wants the lease, with its epoch.
         config: The lease settings.
@@ -55,7 +59,7 @@ class LeaseMachine:
     Attributes:
         token: The fencing token while the lease is held, otherwise None.
         holder: The holder at the last read or write, or None.
-        revision: The revision of the key at that time.
+        revision: The revision of the key at the last read or write.
         wanted: Whether the agent wants the lease.
     """
 
@@ -81,9 +85,10 @@ class LeaseMachine:
         return None if self._asked is not None else self._due_s
 
     def sure(self, now: float) -> bool:
-        """Return whether the lease was confirmed less than `stale_s` ago, so that no rival can have found it stale.
+        """Return whether the lease is held, and the store confirmed this less than `stale_s` ago.
 
-        An agent that was declared dead may have lost the lease nevertheless.
+        If so, no other agent can have found the lease stale. However, another agent may still have taken the lease over
+        if it considers the holder dead (see `Judge`).
         """
         return self.token is not None and now - self._confirmed_s < self.config.stale_s
 

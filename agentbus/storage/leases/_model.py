@@ -19,10 +19,12 @@ class LeaseConfig:
     Attributes:
         renew_s: The interval between renewals, at most a quarter of `stale_s`.
         poll_s: The interval at which a waiting agent checks the lease.
-        stale_s: A waiting agent takes the lease over when the revision has not changed for this long by its own clock.
-            It must exceed the longest leader election (10 s) plus one renewal.
-        gap_s: The maximum that the time between two successful checks counts towards `stale_s`, because the holder
-            cannot renew while the store is unavailable. The default is twice the larger of `poll_s` and `renew_s`.
+        stale_s: The time after which a lease that is not renewed becomes stale, so that a waiting agent takes it over.
+            The waiting agent measures this time on its own clock. The value must exceed `renew_s` plus 10 s, which is
+            the longest time that a broker cluster needs to elect a new leader.
+        gap_s: Limits how much an outage of the store counts towards `stale_s`, because the holder cannot renew the
+            lease during an outage. If more than `gap_s` passes between two successful checks of the lease, the waiting
+            agent counts only `gap_s`. The default, 0, stands for twice the larger of `poll_s` and `renew_s`.
         retry_s: The pause before an unacknowledged operation is repeated.
         ask_s: The timeout of one store operation.
         ttl_s: The time after which the server deletes a lease that is not renewed, or None for never. This is only
@@ -61,7 +63,11 @@ class LeaseConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class Holder:
-    """The holder of a lease: an agent, the epoch of its node, and the node."""
+    """The agent that holds a lease.
+
+    `name` is the agent's name, and `node` is the name of its node. `epoch` is the node's start time, which
+    distinguishes one run of the node from another.
+    """
 
     name: str
     epoch: int
@@ -71,7 +77,11 @@ class Holder:
         return f"{self.name}@{self.epoch}"
 
     def supersedes(self, other: Holder) -> bool:
-        """Whether this holder is a later run of the other. A worker process succeeds only its own earlier run."""
+        """Return whether this holder is a later run of the same agent as `other`.
+
+        With ``agentbus run --workers``, several processes host agents of the same name. A holder in such a worker
+        process supersedes only an earlier run of the same worker.
+        """
         if self.node != other.node and (worker_number(self.node) or worker_number(other.node)):
             return False
         return self.name == other.name and self.epoch > other.epoch
@@ -83,7 +93,8 @@ class LeaseRecord:
 
     Attributes:
         holder: The current holder.
-        token: The revision at acquisition. It is 0 in the acquiring write, whose revision is not known in advance.
+        token: The fencing token, which is the revision of the write that acquired the lease. That write itself stores 0
+            here, because its revision is not known in advance.
         stale_s: The holder's `LeaseConfig.stale_s`, or 0 if it is unknown.
     """
 

@@ -51,7 +51,10 @@ class LeaseEntry(Protocol):
 
 
 class LeaseStore(Protocol):
-    """A store for leases, such as `agentbus.storage.Bucket`. It must offer leader reads and compare-and-set."""
+    """A store for leases, such as `agentbus.storage.Bucket`.
+
+    The store must support compare-and-set writes. If the store is replicated, it must answer reads from the leader.
+    """
 
     async def get(self, key: str) -> LeaseEntry | None: ...
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int: ...
@@ -60,7 +63,10 @@ class LeaseStore(Protocol):
 
 
 Judge = Callable[[Holder], bool]
-"""Returns whether a holder has failed, was superseded by a later epoch, or is quarantined."""
+"""A function that takes a `Holder`, and returns whether that holder has ended. A holder has ended if it has failed, was
+replaced by a later run of the same agent, or is quarantined as faulty. Its lease can then be taken over before it is
+stale.
+"""
 
 
 class Lease:
@@ -68,7 +74,7 @@ class Lease:
 
     Attributes:
         key: The key of the lease in the store.
-        lost: An event that is set when the lease is lost or released, and cleared when it is acquired again.
+        lost: An `asyncio.Event` that is set when the lease is lost or released, and cleared when it is acquired again.
     """
 
     def __init__(self, leases: Leases, key: str, machine: LeaseMachine) -> None:
@@ -88,12 +94,12 @@ class Lease:
 
     @property
     def holder(self) -> Holder | None:
-        """The holder at the last check."""
+        """The agent that held the lease when the store was last read or written, or None."""
         return self._machine.holder
 
     @property
     def sure(self) -> bool:
-        """Whether the lease is held, and no other agent can have found it stale yet."""
+        """Whether this agent holds the lease, and renewed it so recently that no other agent can consider it stale."""
         return self._machine.sure(asyncio.get_running_loop().time())
 
     async def held(self, *, timeout_s: float) -> int:
@@ -113,7 +119,11 @@ class Lease:
         return self.token
 
     def want(self, *, patience_s: float = 0.0) -> None:
-        """Start trying to acquire the lease, or change `patience_s`, the delay before an available lease is taken."""
+        """Start trying to acquire the lease in the background.
+
+        When the lease is free or its holder has ended, this agent waits `patience_s` seconds before taking it. Call
+        this method again to change `patience_s`.
+        """
         check_duration("patience_s", patience_s)
         self._tell(Want(patience_s=patience_s))
 
@@ -122,7 +132,7 @@ class Lease:
         self._tell(Leave())
 
     def nudge(self) -> None:
-        """Check the lease now if this agent is waiting for it."""
+        """If this agent is waiting for the lease, check now whether the lease is available."""
         self._tell(Nudge())
 
     async def release(self, *, timeout_s: float = 2.0) -> None:
@@ -134,13 +144,16 @@ class Lease:
                     await self.lost.wait()
 
     async def withdraw(self, *, timeout_s: float = 2.0) -> None:
-        """Like `release`, but also wait for a pending write that may acquire the lease, and release that lease too."""
+        """Like `release`, but also handle an attempt to acquire the lease that is still in progress.
+
+        This method waits for that attempt, and releases the lease if the attempt succeeded.
+        """
         self.leave()
         if self._task is not None:
             await asyncio.wait([self._task], timeout=timeout_s)
 
     def sure_for(self, seconds: float) -> bool:
-        """Return whether the lease is held, and no other agent can find it stale within `seconds`."""
+        """Return whether this agent holds the lease, and the lease cannot become stale within the next `seconds`."""
         return self._machine.sure(asyncio.get_running_loop().time() + seconds)
 
     def _tell(self, event: Event) -> None:
@@ -159,7 +172,10 @@ class Lease:
         return self._task
 
     async def drive(self) -> None:
-        """Runs until the lease is neither wanted nor held, or the transport is closed."""
+        """Run the loop that acquires, renews and releases the lease. `want` starts this loop for you.
+
+        The loop ends when the lease is neither wanted nor held, or when the transport is closed.
+        """
         with suppress(Closed):
             await self._drive()
 
@@ -206,11 +222,12 @@ class Leases:
 
     Args:
         store: The store that holds the leases.
-        me: The identity of this holder.
+        me: The agent that will hold the leases.
         config: The lease settings.
-        judge: Returns whether a holder has ended. Without it, a lease is taken over only when it is released or stale.
-        on_acquired: Called with the key and the token.
-        on_lost: Called with the key and the reason.
+        judge: A function that returns whether a lease's holder has ended (see `Judge`). Without this function, a lease
+            is taken over only when it is released or stale.
+        on_acquired: A function that is called with the key and the fencing token when a lease is acquired.
+        on_lost: A function that is called with the key and the reason when a lease is lost or released.
 
     Attributes:
         closed: Whether this object is closed, so that no lease can be acquired.
@@ -269,7 +286,7 @@ class Leases:
         return lease
 
     def nudge(self) -> None:
-        """Checks all awaited leases now, because a holder may have ended."""
+        """Immediately check all leases that this agent is waiting for. Call this when a holder may have ended."""
         for lease in self._leases.values():
             lease.nudge()
 
@@ -305,7 +322,7 @@ class Leases:
             self._on_lost(lease.key, reason)
 
     async def ask(self, key: str, effect: Effect) -> Event:
-        """Run one effect against the store, with the timeout `ask_s`."""
+        """Perform one store operation that `LeaseMachine` has requested, with the timeout `LeaseConfig.ask_s`."""
         self.unavailable = self.unavailable or not self._answered
         event = await self._try(key, effect)
         self._answered = True

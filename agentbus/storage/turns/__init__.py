@@ -1,4 +1,6 @@
-"""Durable turns, which outlive their process. They implement ``@rpc(..., durable=True)``.
+"""Durable turns, which implement ``@rpc(..., durable=True)``. A *turn* is one execution of a handler for one request. A
+*durable* turn stores its progress in a *journal* on the broker, so that another process can continue the turn if the
+first process dies. A *step* is a function call whose result is stored in the journal (see `Context.step`).
 
 Each chunk of the reply and the result of each step are written to a journal in the realm's storage. If the process
 dies, another process that hosts the agent runs the handler again from the start. Work that is in the journal is not

@@ -19,9 +19,10 @@ class TurnState(Generic[R]):
 
     Attributes:
         agent: The agent that runs the turn.
-        status: ``waiting`` until a process starts the turn, and then ``running`` until it ends, even while no process
-            hosts the agent.
-        parts: The chunks so far. Pass their number to `Node.follow` as `after` to read the rest.
+        status: The status is ``waiting`` until a process starts the turn. It is then ``running`` until the turn ends,
+            even while no process hosts the agent.
+        parts: The chunks of the reply so far. To read the remaining chunks, call `Node.follow` with
+            ``after=len(parts)``.
         error: The error of a failed or cancelled turn, or else None.
     """
 

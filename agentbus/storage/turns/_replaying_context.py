@@ -31,11 +31,13 @@ async def step_in_pieces(
     Args:
         ctx: The handler's context.
         name: The name of the step, as for `Context.step`.
-        function: Yields the pieces, which are values that `Context.step` can store.
+        function: An async generator function that yields the pieces. Each piece must be a value that `Context.step` can
+            store.
         args: The arguments of the function.
-        again: A marker that is yielded first if a process died during this step after readers had received chunks. The
-            function is then called again and may produce different pieces. Use None if the function repeats the same
-            pieces, because another agent stores them. Readers then receive only the remaining pieces.
+        again: A value that marks a restart of the step. If a process dies during this step, the next process calls the
+            function again, and the function may produce different pieces. If readers of the reply had already received
+            chunks, `again` is yielded before the new pieces. Use None if the function always repeats the same pieces,
+            for example because another agent stores them. Readers then receive only the remaining pieces.
 
     Raises:
         AgentBusError: See `Context.step`.
@@ -47,10 +49,14 @@ async def step_in_pieces(
 
 
 def lasting_id(ctx: Context, name: str) -> str:
-    """Return a stable id for a request to an ``@rpc(..., durable=lambda asked: asked.id)``, which answers each id once.
+    """Return a request id that stays the same when another process continues this turn.
 
-    Each call returns a different id, but a process that replays the call gets the same id again. The id starts with
-    this agent's name and a colon. It is empty in a turn that is not durable.
+    Use the id in a request to a behavior that is declared with ``@rpc(..., durable=lambda asked: asked.id)``. Such a
+    behavior answers each id once, so requests with the same id share one reply.
+
+    Each call of `lasting_id` returns a different id. However, a process that continues the turn runs the handler again
+    from the start, and gets the same ids again. An id starts with this agent's name and a colon. In a turn that is not
+    durable, the id is empty.
 
     Args:
         ctx: The handler's context.
@@ -61,11 +67,12 @@ def lasting_id(ctx: Context, name: str) -> str:
 
 @contextmanager
 def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
-    """Like `lasting_id`, for work that is useless without this turn: ``with sub_turn(ctx, "translate") as id: ...``.
+    """Like `lasting_id`, but for a request whose work is useless without the current turn.
 
-    Send the request and read its whole answer in the block. If this turn is cancelled, fails or stops reading before
-    the block has finished, the other agent's turn is cancelled. It is not cancelled when this turn only moves to
-    another process.
+    Use it as ``with sub_turn(ctx, "translate") as id: ...``. Inside the block, send the request with that id, and read
+    the whole reply. If the current turn is cancelled, fails or stops reading before the block has finished, the turn
+    that handles the request is cancelled too. If the current turn only moves to another process, the other turn keeps
+    running.
 
     Args:
         ctx: The handler's context.

@@ -194,10 +194,12 @@ async def _share(folder: Path) -> ServerLock:
 
 
 class EmbeddedTransport(NatsTransport):
-    """A transport that connects to this user's embedded nats-server.
+    """A transport that connects to the embedded nats-server.
+
+    agentbus starts this server on demand, and the processes of one operating system user share it.
 
     Args:
-        where: The part of the URL after ``embedded://``, which is empty, a name or an absolute path.
+        where: The part of the URL after ``embedded://``. This part can be empty, a server name or an absolute path.
         name: The name of the connection.
     """
 
@@ -231,7 +233,7 @@ class EmbeddedTransport(NatsTransport):
             raise
 
     async def close(self, *, timeout_s: float = 1.0) -> None:
-        """Close the connection, and release the server. See `Transport.close`."""
+        """Close the connection. The server stops soon after its last client has closed. See `Transport.close`."""
         try:
             await super().close(timeout_s=timeout_s)
         finally:

@@ -48,14 +48,17 @@ class BrokerClient(Protocol):
 class MemoryBroker:
     """An in-process broker for the connections of one event loop.
 
+    For tests, the broker can inject network *faults*, such as delays, lost messages and partitions.
+
     Args:
         name: The part of the URL after ``memory://``.
         rng: The source of randomness for queue groups, faults and reconnects. By default, the system seeds it.
         max_payload: The maximum size of a message's body and headers, in bytes.
-        max_waiting: The maximum number of bytes that may be queued for one connection in each direction. Beyond it,
-            incoming messages are dropped and counted as "slow consumer", and sending raises `NotConnected`.
+        max_waiting: The maximum number of bytes that may be queued for one connection in each direction. Above this
+            limit, incoming messages are dropped and counted as "slow consumer", and sending raises `NotConnected`.
         reconnect_s: The minimum and maximum seconds from `start_broker` until a connection is restored.
-        on_event: Called with each event, in order. It slows down every message.
+        on_event: A function that is called, in order, for everything that happens in the broker, such as a new
+            connection or a dropped message. Setting this function slows down every message.
     """
 
     def __init__(
@@ -110,7 +113,7 @@ class MemoryBroker:
         receiver: Receiver,
         forget: Callable[[MemorySubscription], None],
     ) -> MemorySubscription:
-        """Create a subscription. The transport adds it to the routes while it is connected."""
+        """Create a subscription. While the transport is connected, it keeps the subscription in the routing table."""
         self._subscriptions += 1
         return MemorySubscription(link, self._subscriptions, pattern, queue, receiver, forget)
 
@@ -123,7 +126,10 @@ class MemoryBroker:
         self.exchange.jobs_changed()
 
     def dismiss(self, link: MemoryConnection, reason: str) -> None:
-        """Remove a connection. Its unsettled jobs are redelivered after their ``ack_wait_s``."""
+        """Remove a connection.
+
+        Stored messages that the connection has not acknowledged are redelivered after `ConsumerSpec.ack_wait_s`.
+        """
         if self._connections.pop(link, None) is not None:
             self._network.cut(link, reason)
             self._network.tell("close", link.name, why=reason)
@@ -148,10 +154,12 @@ class MemoryBroker:
         duplicate: float = 0.0,
         reorder: float = 0.0,
     ) -> None:
-        """Set the faults between two members, on all links of one member, or on all links if no member is given.
+        """Inject delays, losses, duplicates or reordering into the simulated network links between members.
 
-        A member is the name of a connection, or ``broker``, whose links carry stored messages. The most specific rule
-        wins. Raises `ConfigurationError` for an invalid delay or probability.
+        A member is the name of a connection, or ``broker``. Stored messages travel over the links of ``broker``. Pass
+        two members to affect the link between them, one member to affect all its links, or no member to affect all
+        links. If several rules apply to a link, the most specific rule wins. Raises `ConfigurationError` for an invalid
+        delay or probability.
         """
         faults = LinkFaults(delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
         self._network.weather.link(members, faults)
@@ -160,16 +168,16 @@ class MemoryBroker:
     def partition(self, *groups: Collection[str]) -> None:
         """Silently disconnect groups of members from one another. This replaces any earlier partition.
 
-        A member is the name of a connection, or ``broker``. With several groups, members that are not listed can reach
-        everybody. A single group is cut off from all other members. Raises `ConfigurationError` if a name is in two
-        groups.
+        A member is the name of a connection, or ``broker``. If you pass several groups, members that are in no group
+        can still reach everybody. If you pass a single group, that group is cut off from all other members. Raises
+        `ConfigurationError` if a name is in two groups.
         """
         self._network.weather.partition(groups)
         self._network.tell("partition", BROKER, why=" | ".join(",".join(sorted(group)) for group in groups))
         self._changed()
 
     def heal(self) -> None:
-        """End the partition. Link faults remain."""
+        """End the partition. Faults that were set with `link` remain."""
         self._network.weather.heal()
         self._network.tell("heal", BROKER)
         self._changed()
@@ -188,7 +196,10 @@ class MemoryBroker:
             self.exchange.thaw(link)
 
     def crash(self, name: str) -> None:
-        """End a connection at once. Its unsettled jobs are redelivered after their ``ack_wait_s``."""
+        """End a connection at once, as if its process had died.
+
+        Stored messages that the connection has not acknowledged are redelivered after `ConsumerSpec.ack_wait_s`.
+        """
         for link in self._links(name):
             self._network.tell("crash", link.name)
             self._connections[link].vanish()

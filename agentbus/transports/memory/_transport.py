@@ -50,7 +50,8 @@ class MemoryTransport:
 
     Args:
         broker: The broker to connect to.
-        name: The name of the connection in the broker's fault rules. By default, a numbered name is generated.
+        name: The name by which you refer to this connection when you inject faults, for example with
+            `MemoryBroker.partition`. By default, a numbered name is generated.
     """
 
     def __init__(self, broker: MemoryBroker, *, name: str = "") -> None:
@@ -69,7 +70,7 @@ class MemoryTransport:
 
     @property
     def name(self) -> str:
-        """The name of the connection in the broker's fault rules."""
+        """The name by which you refer to this connection when you inject faults."""
         return self._link.name
 
     @property
@@ -94,7 +95,10 @@ class MemoryTransport:
         return self._broker.max_payload
 
     async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
-        """Connect. Raises `NotConnected` if the broker is stopped or partitioned until the timeout."""
+        """Connect to the broker.
+
+        Raises `NotConnected` if the broker is still stopped, or cut off by a partition, when the timeout expires.
+        """
         self._not_closed()
         self._watcher = watcher
         try:
@@ -146,7 +150,7 @@ class MemoryTransport:
         return interest
 
     def before_flush(self, send_waiting: Callable[[], None]) -> None:
-        """See `FlushNotifying.before_flush`."""
+        """Register a function to call at the start of each `flush`. See `FlushNotifying.before_flush`."""
         self._send_waiting = send_waiting
 
     async def flush(self, *, timeout_s: float = 5.0) -> None:
@@ -201,15 +205,18 @@ class MemoryTransport:
         return await self._tried(operate, f"purge of {subject}", timeout_s)
 
     async def stream_state(self, stream: str, *, timeout_s: float = 5.0) -> StreamState:
-        """See `Inspecting.stream_state`."""
+        """Return the current state of a stream. See `Inspecting.stream_state`."""
         return await self._tried(lambda: self._exchange.state(stream), f"state of {stream}", timeout_s)
 
     async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:
-        """See `Inspecting.consumer_position`."""
+        """Return a consumer's position in a stream. See `Inspecting.consumer_position`."""
         return await self._tried(lambda: self._exchange.position(stream, consumer), f"consumer {consumer}", timeout_s)
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
-        """See `Inspecting.delete_message`."""
+        """Delete one message, or return False if no message has this sequence number.
+
+        See `Inspecting.delete_message`.
+        """
         return await self._tried(lambda: self._exchange.delete(stream, sequence), f"message {sequence}", timeout_s)
 
     async def follow(

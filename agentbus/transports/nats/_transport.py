@@ -68,16 +68,20 @@ class NatsTransport(DomainAccess):
     """The implementation of `agentbus.transport.Transport` for NATS.
 
     Args:
-        url: The broker's URL. `Endpoint` describes it, and also the arguments for credentials and TLS.
-        name: The name of the connection. It appears in the server's monitoring, and in the inbox subjects.
-        resolve: Returns the endpoint before each connection attempt, so that new credentials and addresses take effect.
-            By default, the other arguments are used.
-        inbox_prefix: The prefix of this connection's private subjects, to which a random token is added. The user needs
-            permission to subscribe to ``{inbox_prefix}.>``. The default is ``_INBOX.{name}``.
+        url: The broker's URL, such as ``nats://host:port`` or ``tls://host:port``. The class `Endpoint` documents the
+            URL format, and the further arguments for credentials and TLS.
+        name: The name of the connection. It appears in the server's monitoring, and in the inbox subjects, on which the
+            connection receives replies.
+        resolve: An async function that returns the broker's address and credentials as an `Endpoint`. It is called
+            before each connection attempt, so that new credentials and addresses take effect. By default, the address
+            and credentials come from the other arguments.
+        inbox_prefix: The prefix of this connection's inbox subjects. A random token is appended to the prefix. The NATS
+            user needs permission to subscribe to ``{inbox_prefix}.>``. The default is ``_INBOX.{name}``.
         restricted: Whether the broker limits this connection to the permissions of a role. If so, callers get
             `Unauthorized` for rejected operations.
-        makes_streams: Whether this connection may create streams. If not, `ensure_stream` does nothing, and the
-            consumers of `follow` are left for the server to expire.
+        makes_streams: Whether this connection may create streams. If False, `ensure_stream` does nothing. The transport
+            then also does not delete the temporary consumers that `follow` creates, and leaves them to expire on the
+            server.
         rng: The source of randomness for jitter.
 
     Raises:
@@ -166,7 +170,7 @@ class NatsTransport(DomainAccess):
 
     @property
     def refusal(self) -> Unauthorized | None:
-        """The error if the transport is disconnected because the broker rejects its identity, and None otherwise."""
+        """The broker's error if the transport is disconnected because its identity is rejected, or else None."""
         error = None if self.connected else self._links.no_link()
         return error if isinstance(error, Unauthorized) else None
 
@@ -183,11 +187,18 @@ class NatsTransport(DomainAccess):
 
     @property
     def unconfirmed(self) -> int:
-        """See `Confirming.unconfirmed`."""
+        """The number of sent messages that the broker had not confirmed when a connection was lost.
+
+        At most this many messages were lost. See `Confirming.unconfirmed`.
+        """
         return self._links.unconfirmed
 
     def count_by(self, sent: Callable[[], int]) -> None:
-        """See `Confirming.count_by`."""
+        """Set the function with which `unconfirmed` counts messages. See `Confirming.count_by`.
+
+        `sent` must return the number of messages sent so far. By default, a frame that holds several messages counts as
+        one.
+        """
         self._links.count_by(sent)
 
     def statistics(self) -> NatsStatistics:
@@ -213,7 +224,11 @@ class NatsTransport(DomainAccess):
         await self._links.connect(timeout_s, watcher)
 
     async def until_connected(self, deadline: float) -> None:
-        """Wait for a connection. Raises `NotConnected` at the event loop time `deadline`, or `Closed`."""
+        """Wait until the transport is connected.
+
+        Raises `NotConnected` if there is no connection when the event loop's clock reaches `deadline`, and `Closed` if
+        the transport is closed.
+        """
         await self._links.until_connected(deadline)
 
     async def renew(self, *, timeout_s: float = 5.0) -> None:
@@ -280,7 +295,7 @@ class NatsTransport(DomainAccess):
         self._sent += 1
 
     def ask(self, questions: Sequence[Question]) -> None:
-        """See `JetStreamTransport.ask`."""
+        """Send several JetStream requests, either all of them or none. See `JetStreamTransport.ask`."""
         link = self._links.link
         if link is None:
             raise self._links.no_link()
@@ -312,7 +327,7 @@ class NatsTransport(DomainAccess):
         await link.writable(timeout_s)
 
     def before_flush(self, send_waiting: Callable[[], None]) -> None:
-        """See `FlushNotifying.before_flush`."""
+        """Register a function to call at the start of each `flush`. See `FlushNotifying.before_flush`."""
         self._send_waiting = send_waiting
 
     async def flush(self, *, timeout_s: float = 5.0) -> None:
@@ -341,7 +356,7 @@ class NatsTransport(DomainAccess):
         return self._interests.add(subject, receiver, queue)
 
     def retire(self, subscription: Subscription, refuse: Receiver) -> None:
-        """Unsubscribe, and pass messages that are still in flight to `refuse`."""
+        """Unsubscribe, and pass messages that are still in flight to the callback `refuse` instead of the receiver."""
         assert isinstance(subscription, NatsSubscription)
         self._interests.retire(subscription.number, refuse)
 
@@ -369,7 +384,10 @@ class NatsTransport(DomainAccess):
         return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
 
     def together(self, subject: str) -> StoreBatcher | None:
-        """See `BatchingTransport.together`. Batching is off if a subclass overrides `store`, which must see all."""
+        """Return the object that batches the messages stored on a subject, or None. See `BatchingTransport.together`.
+
+        If a subclass overrides `store`, batching is off, so that every message passes through that method.
+        """
         return self._stream.bursts_to(subject) if type(self).store is NatsTransport.store else None
 
     async def store_all(
@@ -395,15 +413,18 @@ class NatsTransport(DomainAccess):
         return await self._reading.purge(stream, subject, before, timeout_s)
 
     async def stream_state(self, stream: str, *, timeout_s: float = 5.0) -> StreamState:
-        """See `Inspecting.stream_state`."""
+        """Return the current state of a stream. See `Inspecting.stream_state`."""
         return await self._stream.state(stream, asyncio.get_running_loop().time() + timeout_s)
 
     async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:
-        """See `Inspecting.consumer_position`."""
+        """Return a consumer's position in a stream. See `Inspecting.consumer_position`."""
         return await self._stream.position(stream, consumer, asyncio.get_running_loop().time() + timeout_s)
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
-        """See `Inspecting.delete_message`."""
+        """Delete one message, or return False if no message has this sequence number.
+
+        See `Inspecting.delete_message`.
+        """
         return await self._reading.delete(stream, sequence, timeout_s)
 
     async def follow(
@@ -461,9 +482,9 @@ class NatsTransport(DomainAccess):
         return consumption
 
     def settle(self, subject: str, word: bytes) -> bool:
-        """Send a job's settlement to its reply subject.
+        """Settle a `Job` by sending `word`, such as an acknowledgement, to the job's reply subject.
 
-        If the transport is disconnected, count that and return False.
+        If the transport is disconnected, return False and count the settlement as dropped.
         """
         link = self._interests.link
         if link is None or not link.alive:
@@ -484,7 +505,7 @@ class NatsTransport(DomainAccess):
         return True
 
     def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
-        """Count and log a fault."""
+        """Log a transport error, and count it under `kind` in `statistics`."""
         self._faults.note(kind, text, error=error)
 
     def _receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
