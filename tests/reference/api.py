@@ -117,7 +117,8 @@ def shown(value: Any, name: str = "") -> str:
     if isinstance(value, tuple | list | set | frozenset | Mapping):
         items = ", ".join(sorted(map(shown, value)) if isinstance(value, set | frozenset) else map(shown, value))
         brackets = {tuple: "()", list: "[]"}.get(type(value), "{}")
-        return f"{brackets[0]}{items}{brackets[1]}"
+        comma = "," if type(value) is tuple and len(value) == 1 else ""
+        return f"{brackets[0]}{items}{comma}{brackets[1]}"
     said = getattr(value, "__qualname__", type(value).__name__).rpartition(".")[2]
     if said == "<lambda>":  # its docstring says it
         return ""
@@ -144,7 +145,7 @@ def described(items: Any) -> dict[str, str]:
     found: dict[str, str] = {}
     for item in items:
         names = f"{item.name} {item.annotation or ''}" if item.name.endswith(",") else item.name
-        found |= {name.strip(): item.description for name in names.split(",")}
+        found |= {name.strip(" ()"): item.description for name in names.split(",")}
     return found
 
 
@@ -200,7 +201,8 @@ def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
         word = star.get(parameter.kind, "") + parameter.name
         parts.append(word if parameter.default is None or word.startswith("*") else f"{word}={parameter.default}")
     awaited = "async" in thing.labels or str(thing.returns).startswith("Coroutine")
-    return f"{'await ' if awaited else ''}{name}({', '.join(parts)})"
+    entered = any(str(mark.callable_path).endswith("asynccontextmanager") for mark in thing.decorators)
+    return f"{'async with ' if entered else 'await ' if awaited else ''}{name}({', '.join(parts)})"
 
 
 def _takes_internals(member: griffe.Object) -> bool:
@@ -249,7 +251,11 @@ def brief(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[s
         if isinstance(member, griffe.Function):
             read = sections(member)
             listed = ", ".join(_names(item.annotation) for item in read.get("raises", ()))
-            yield code(signature(name, member)), text(read["text"]) + (f" Raises {listed}." if listed else "")
+            explained = described(read.get("parameters", ()))
+            parts = [text(read["text"]), *(f"{code(argument)}: {text(said)}" for argument, said in explained.items())]
+            parts += (f"Returns: {text(item.description)}" for item in read.get("returns", ()))
+            parts += [f"Raises {listed}."] if listed else []
+            yield code(signature(name, member)), "<br>".join(parts)
 
 
 def of_class(

@@ -49,7 +49,7 @@ def row(kind: type[AgentBusError]) -> tuple[str, ...]:
     if not read.get("remedy"):
         raise Unclear(f"agentbus.errors.{kind.__name__}: its docstring lacks a section `Remedy:`")
     fields = ", ".join(f"`{item.name}`" for item in read.get("attributes", ()))
-    cause = text(read["text"]) + (f" It has {fields}." if fields else "")
+    cause = text(read["text"]) + (f" Its attributes are {fields}." if fields else "")
     return (code(kind.__name__), str(kind.code), "yes" if kind.retryable else "no", cause, text(read["remedy"]))
 
 

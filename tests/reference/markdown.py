@@ -6,13 +6,14 @@ import re
 from collections.abc import Iterable, Sequence
 
 LITERAL = re.compile(r"``(.+?)``", re.DOTALL)
-CODE = re.compile(r"(`[^`]*`)")
+CODE = re.compile(r"(`[^`]*`|(?<=\n\n)(?:    .*\n*)+)")
+"""Inline code, or an indented block."""
 
 
 def text(docstring: str) -> str:
     """A docstring's text: double backticks become single ones, and nothing outside of code is taken for HTML."""
-    parts = CODE.split(LITERAL.sub(r"`\1`", docstring.strip()).replace("::\n", ":\n"))
-    return "".join(part if part.startswith("`") else part.replace("<", "&lt;") for part in parts)
+    parts = CODE.split(LITERAL.sub(r"`\1`", docstring.strip()).replace("\n::\n\n", "\n").replace("::\n", ":\n"))
+    return "".join(part if place % 2 else part.replace("<", "&lt;") for place, part in enumerate(parts))
 
 
 def cell(content: str) -> str:

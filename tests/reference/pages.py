@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from importlib import import_module
@@ -260,7 +261,9 @@ PAGES: Mapping[str, Page] = {
                 *("Contest", "Ruling", "Paid", "Instruct", "Moved"),
             )
         ),
-        "An `Agreement` tracks one deal, from the demand to the payment in the escrow ledger.",
+        "An `Agreement` tracks one deal, from the buyer's demand to the payment in the escrow ledger. It does no I/O. "
+        "You pass it *events*, which report what has happened, and it returns *effects*, which say what you must do. "
+        "Money is counted in *ticks*. A *hold* is money that the ledger has reserved for the deal.",
     ),
     "ledger": Page("Audit log", ("agentbus.ledger",)),
     "chain": Page("Smart contracts", ("agentbus.chain",)),
@@ -292,7 +295,8 @@ def index() -> Iterator[str]:
 def _contents(file: str, page: Page) -> str:
     """The names that have a heading on a page, or for a whole package what it says of itself."""
     if not page.intro:
-        return f"`{page.names[0]}`: {paragraph(page.names[0])}"
+        first_sentence = re.split(r"(?<=\.)\s", paragraph(page.names[0]))[0]
+        return f"`{page.names[0]}`: {first_sentence}"
     things = {name: getattr(import_module(module), name) for _, (module, name) in page.listed() if name}
     names = [name for name, thing in things.items() if callable(thing) and not getattr(thing, "DESCRIPTOR", None)]
     return ", ".join(f"[`{name}`]({file}.md#{_anchor(name)})" for name in names)
