@@ -61,7 +61,7 @@ class Model(models.Model, HostedModel):
         price: A pair of prices in cents, for a million input tokens and for a million output tokens. A budget in cents
             requires a price.
         more: The keyword arguments `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`,
-            `record` and `replay`, as described in `agentbus.conversations.models`. `longest` is the maximum number of
+            `record` and `replay`, which the guide "Language-model agents" explains. `longest` is the maximum number of
             tokens in an answer. If the budget counts tokens or cents, `longest` defaults to 16,384.
 
     Raises:

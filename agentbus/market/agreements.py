@@ -108,7 +108,7 @@ class Acceptance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Escrowed:
-    """Event: the hold is in the ledger, as the caller has checked."""
+    """Event: the ledger has reserved the buyer's money. Check this in the ledger before you pass the event."""
 
     demand: str
     hold: str
@@ -136,7 +136,7 @@ class Approval:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contest:
-    """Event: the buyer or the provider disputes."""
+    """Event: the buyer or the provider opens a dispute, which the arbiter must decide."""
 
     demand: str
     by: str
@@ -156,7 +156,7 @@ class Ruling:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Paid:
-    """Event: the ledger has paid or returned the approved amount, as the caller has checked."""
+    """Event: the ledger has paid or returned the approved amount. Check this there before you pass the event."""
 
     demand: str
 
@@ -251,7 +251,7 @@ class Agreement:
         return sorted(self.offers.values(), key=lambda offer: offer.price)
 
     def next_deadline(self) -> float | None:
-        """Return the Unix time at which the next `Tick` is due, or None."""
+        """Return the Unix time of the next deadline, or None. At that time, pass the timer event `Tick` to `handle`."""
         match self.state:
             case S.DEMANDED | S.OFFERED:
                 return self.demand.offers_until_s if self.accepted is None else self.demand.work_until_s
@@ -265,7 +265,7 @@ class Agreement:
                 return None
 
     def handle(self, event: AgreementEvent, now: float) -> list[AgreementEffect]:
-        """Handles an event, and returns the effects. `now`: seconds since 1970."""
+        """Handle an event, and return the effects. `now` is the current Unix time."""
         effects = self._expire(now)
         if isinstance(event, Tick):
             return effects

@@ -49,7 +49,7 @@ class Canvas:
         return "".join(self._shapes)
 
     def paste(self, shapes: str) -> None:
-        """Add the elements that `shapes` of another canvas returned."""
+        """Add the SVG elements that you got from another canvas's `shapes()` method."""
         self._shapes.append(shapes)
 
     def text(
