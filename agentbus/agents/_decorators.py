@@ -300,8 +300,8 @@ def every(period_s: float, *, jitter: float = 0.0, immediately: bool = False) ->
 
     Args:
         period_s: the seconds between two runs of the method. A slow run delays the next run, so runs never pile up.
-        jitter: how much the time of each run varies at random, as a fraction of the period from 0 to 1. For example,
-            0.2 makes each run early or late by up to a tenth of the period.
+        jitter: how much the time of each run varies at random, as a fraction of the period from 0 to 1. This is the
+            width of the whole range: with a period of 10 s, 0.2 makes each run up to 1 s early or 1 s late.
         immediately: whether the method first runs when the agent starts, instead of one period later.
 
     Raises:

@@ -45,7 +45,7 @@ Decision = Resume | Restart | Stop | Escalate
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Supervision:
-    """The policy for handling an agent's failures.
+    """The policy for handling an agent's failures. An agent without a `Supervision` keeps running after a failure.
 
     Attributes:
         max_restarts: the number of restarts that are allowed in any period of `within_s` seconds.

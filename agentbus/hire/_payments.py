@@ -50,8 +50,8 @@ class Payments(Protocol):
         """Check `tab.payer` before any work is done. If this method raises an error, the buyer receives that error.
 
         Returns:
-            The seconds for which the seller may work on this tab, or infinity. `close` follows within 40 s of that
-            time.
+            How many seconds the seller may work on this tab, or infinity. The seller calls `close` at most 40 s after
+            this period ends.
         """
         ...
 
@@ -66,7 +66,7 @@ class Payments(Protocol):
     async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
         """Check the payment that the buyer has `reported`, and return the latest valid payment.
 
-        `counted` is the previous result of this method. Return `counted` if there is no newer valid payment.
+        Return `counted` if there is no newer valid payment.
 
         Args:
             counted: The previous result of this method.

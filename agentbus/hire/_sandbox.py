@@ -88,8 +88,8 @@ def run_wasm(
 ) -> Outcome:
     """Run a WebAssembly program (a WASI command module) without files, network, clock, random numbers or sleep.
 
-    The call blocks, and a process runs one module at a time. In an agent, write ``await ctx.work(run_wasm, module,
-    stdin, process=True)``, which also ends the run when the handler is cancelled.
+    The call blocks. Within one process, only one call of `run_wasm` runs at a time. In an agent, write
+    ``await ctx.work(run_wasm, module, stdin, process=True)``, which also ends the run when the handler is cancelled.
 
     Args:
         module: The bytes of the ``.wasm`` file.

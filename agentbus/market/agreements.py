@@ -156,7 +156,7 @@ class Ruling:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Paid:
-    """Event: the ledger has paid or returned the approved amount. Check this there before you pass the event."""
+    """Event: the ledger has paid the provider or refunded the buyer. Check the ledger before you pass the event."""
 
     demand: str
 
@@ -182,10 +182,13 @@ S = AgreementState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Instruct:
-    """Effect: the agent `by` must call ``escrow.do(transaction, command)``.
+    """Effect: an agent must send a command to the escrow ledger, with `EscrowClient.do`.
 
     Attributes:
-        not_before_s: The Unix time before which the ledger may refuse the command.
+        by: The agent that must send the command.
+        transaction: The transaction id.
+        command: The command to send.
+        not_before_s: Wait until this Unix time before you send the command. The ledger may refuse it earlier.
     """
 
     by: str
@@ -243,7 +246,7 @@ class Agreement:
 
     @property
     def escrow(self) -> int:
-        """The amount of the hold in ticks, which is the accepted price of all units. It is 0 before acceptance."""
+        """The reserved ticks: the accepted price per unit times ``demand.units``, or 0 before acceptance."""
         return 0 if self.accepted is None else self.demand.units * self.accepted.price
 
     def ranking(self) -> list[Offer]:

@@ -253,7 +253,8 @@ def brief(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[s
             listed = ", ".join(_names(item.annotation) for item in read.get("raises", ()))
             explained = described(read.get("parameters", ()))
             parts = [text(read["text"]), *(f"{code(argument)}: {text(said)}" for argument, said in explained.items())]
-            parts += (f"Returns: {text(item.description)}" for item in read.get("returns", ()))
+            if returned := read.get("returns"):
+                parts.append("Returns: " + text(" ".join(item.description for item in returned)))
             parts += [f"Raises {listed}."] if listed else []
             yield code(signature(name, member)), "<br>".join(parts)
 

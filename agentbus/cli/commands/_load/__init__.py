@@ -64,8 +64,9 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for each reply or chunk. With events: how long to wait until an event is stored, and "
-        f"how long the agents may go without handling one (default: {TIMEOUT_S:g} s)",
+        help="how long to wait for each reply or chunk. With events, it limits the wait for the broker to store each "
+        "event, and the test ends if the agents handle no event for this long "
+        f"(default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--find",
