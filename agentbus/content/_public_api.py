@@ -203,11 +203,12 @@ class Content:
     async def save(self, cid: str, path: Path, *, replace: bool = False, progress: Progress | None = None) -> None:
         """Write a file or folder to disk. If the path already holds the same content, the call succeeds.
 
-        An existing file is replaced once the new file is complete. To save a folder, pass a path that does not exist
-        yet or is an empty folder.
+        If you save a file, it overwrites an existing file once the new file is complete, even without `replace`. To
+        save a folder, pass a path that does not exist yet or is an empty folder, or set `replace`.
 
         Args:
-            replace: Make the path equal to the content, and delete everything else in it.
+            replace: Whether to overwrite whatever is at `path`. If `path` is a folder, all files and folders in it that
+                are not part of the content are deleted.
             progress: Called with the bytes done and the total bytes, as in `put`.
 
         Raises:
@@ -310,9 +311,9 @@ class Content:
         """Check that every block in the store still matches the hash in its address.
 
         Args:
-            repair: fetch damaged blocks from other nodes, and take back data that the index does not know. Without it,
-                nothing is changed.
-            progress: see `Progress`.
+            repair: Whether to fetch intact copies of damaged blocks from other nodes, and to recover content that is in
+                the store's data files but is missing from its index. If false, nothing is changed.
+            progress: Called with the number of bytes checked so far and the total number of bytes.
         """
         store = await asyncio.to_thread(self._station.store)
         found = await asyncio.to_thread(store.verify, repair=repair, progress=self._told(progress))

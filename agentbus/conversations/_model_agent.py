@@ -109,8 +109,8 @@ class Model(models.Model, HostedModel):
             text: The question.
             tools: The tools that the model may call in this turn.
             instructions: The system message of this turn. The session does not store it.
-            settings: Additional fields of the requests. They override the model's settings, but not the settings of a
-                shared model's host.
+            settings: Additional fields of the requests to the model's server. They override the settings of this
+                `Model`. If another agent hosts the model (see `to`), the settings of that agent override both.
             attachments: Images that belong to the question.
 
         Raises:

@@ -33,8 +33,8 @@ class ListOwner(Agent):
             list by guessing.
         folder: The folder that records how many entries each asker has tested. Only one owner agent can use the folder
             at a time.
-        new: Whether `folder` may have no records yet. Set this to true for the first start. Existing records are never
-            reset.
+        new: Set this to true for the first start, when `folder` has no records yet. If `new` is false, a folder without
+            records is an error. Existing records are never reset.
 
     Raises:
         BadInput: The file cannot be read, or lacks the column.

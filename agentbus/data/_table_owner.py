@@ -54,8 +54,8 @@ class TableOwner(Agent):
         terms: The owner's rules, which define the permitted questions, who may ask them, and the privacy budget.
         folder: The folder in which the agent records each answer. These records show how much of the privacy budget has
             been spent. Only one owner agent can use the folder at a time.
-        new: Whether `folder` may have no records yet. Set this to true for the first start. Existing records are never
-            reset.
+        new: Set this to true for the first start, when `folder` has no records yet. If `new` is false, a folder without
+            records is an error. Existing records are never reset.
         fuel: The approximate maximum number of instructions that a program may execute.
         memory: The maximum memory that a program may use, in bytes.
 

@@ -174,8 +174,8 @@ class Federation:
         that was saved by agentbus 0.1.
 
         Args:
-            rounds: the number of rounds in all calls together. Those that are not made yet count with the present
-                settings. A smaller number than the rounds that were made does not lower the result.
+            rounds: the total number of rounds, over all calls of the method `rounds`. Rounds that have not run yet are
+                assumed to use the current settings. Completed rounds always count, even if you pass a smaller number.
             delta: the probability with which the bound may fail.
 
         Raises:
@@ -196,9 +196,10 @@ class Federation:
     ) -> AsyncGenerator[Done]:
         """Train for `count` rounds, and yield a `Done` with the result of each round.
 
-        If the same program has left an unfinished run, this call continues that run. If another coordinator with the
-        same name is active, this call waits as a standby. The standby takes over if the active coordinator dies.
-        Otherwise, the standby ends with the same weights as the active coordinator.
+        If the saved run is unfinished, this call continues that run, provided that the settings and the plan match. If
+        another coordinator with the same name is active, this call waits as a standby. If the active coordinator dies,
+        the standby takes over. If the active coordinator finishes the run, the standby loads the final weights, and its
+        iteration ends.
 
         To end a run early, pass a function as `until`. The function receives each `Done`, and returns true to stop. If
         you break out of the ``async for`` loop instead, the run stays unfinished.
@@ -208,8 +209,9 @@ class Federation:
 
         Args:
             count: how many rounds.
-            until: is called with each round, and returns whether that round is the last.
-            plan: values for the learners, as ``plan["epochs"]``: numbers, strings, lists and dictionaries.
+            until: a function that receives the `Done` of each round, and returns true to end the run.
+            plan: keyword arguments that the learners receive as their settings. For example, `epochs` becomes
+                ``plan["epochs"]``. The values may be numbers, strings, lists and dictionaries.
 
         Raises:
             TooFewReplies: not enough learners came before `deadline_s`, or no update of a round could be used.

@@ -46,8 +46,8 @@ class Monitor(NodeExtension):
     The routes need no authentication token.
 
     Pass the monitor to `run` or `Node` as you would pass an agent. Its HTTP server starts before the node connects, and
-    runs until the node has stopped. The monitor sends no messages, so it has no name in the realm. If the node has an
-    identity, you do not need to enroll that identity for the monitor.
+    runs until the node has stopped. The monitor sends no messages, so it has no name in the realm. When you enroll the
+    node's identity, you therefore do not need to list the monitor among the node's agents.
 
     Args:
         port: The port to listen on, or 0 for any free port.

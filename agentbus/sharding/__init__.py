@@ -2,8 +2,9 @@
 one worker at a time, the *holder*, which has a *lease* (a lock that expires) on the shard. The holder commits its
 results to the shard's log in batches, called *segments*. Other workers check a segment by computing it again, and
 *attest* the segment if they get the same results. A segment with enough attestations is *verified*. If a segment is
-wrong, the log is *rewound*: that segment and all later segments become *void*, and their inputs are processed again. An
-accepted segment that is not void is called *live*.
+wrong, the log is *rewound*: that segment and all later segments become *void*, and their inputs are processed again.
+Readers of the log ignore invalid segments, such as late writes of a former holder. A segment that is neither ignored
+nor void is called *live*.
 
 Each shard has one holder. The holder commits its work in segments, which other workers check.
 

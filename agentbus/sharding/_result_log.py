@@ -196,10 +196,11 @@ class ShardLog:
         Args:
             condemned: The sequence numbers of segments that must not be built on.
             liars: See `ShardConfig.liars`.
-            trusted: Returns whether a worker is trusted as an author and as a witness.
+            trusted: A function that returns whether a worker is trusted. The attestations of an untrusted worker do not
+                count, and its unverified segments are suspect.
 
         Returns:
-            The sequence number of the segment, 0 for the start of the log, or None if no rewind is needed.
+            The sequence number of the last segment to keep, 0 to keep no segment, or None if no rewind is needed.
         """
         links = [link for number in condemned if (link := self._by_sequence.get(number)) is not None]
         for author, written in self._by_author.items():

@@ -120,8 +120,8 @@ class Replicas:
     async def enough(self, root: Cid, progress: Progress | None = None) -> None:
         """Wait until the content has the wanted number of copies.
 
-        Whenever the result of `count` changes, the function `progress` is called with the two numbers. Raises
-        `ContentNotFound` unless the content is pinned in this store with ``replicas=2`` or more.
+        The function `progress` is called with the current and the wanted number of copies whenever either number
+        changes. Raises `ContentNotFound` unless the content is pinned in this store with ``replicas=2`` or more.
         """
         await self._look(soon=True)
         if self._copies is None or not self.count(root)[1]:

@@ -99,8 +99,9 @@ async def declare(speaker: Speaker, *budgets: Budget) -> None:
     the budget's name, as in ``request(..., budget="trip")``. Every model call that the message causes is then charged
     to the budget. Call this function each time the agent or node starts.
 
-    In a realm with identities, the declaring node signs each permission to charge a budget, and also records the
-    spending. Other nodes can therefore charge the budgets only while the declaring node runs.
+    In a realm with identities, a message with a budget carries a permission to charge that budget. The declaring node
+    signs this permission, and also records the spending. Other nodes can therefore charge the budget only while the
+    declaring node runs.
 
     Raises:
         Unauthorized: The node may not write to the storage under the name of the budget's owner or team.

@@ -57,7 +57,7 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
     Model calls that a process made in the last second before it died are not charged.
 
     Returns:
-        A pair for each released reservation, which consists of the account's `BudgetInfo` and the reservation.
+        One pair for each released reservation. Each pair consists of the account's `BudgetInfo` and the reservation.
 
     Raises:
         Unauthorized: This node's identity is not enrolled for the name of the budget's owner.

@@ -164,7 +164,8 @@ class HostedTurn:
         Args:
             name: The name of the step, as for `Context.step`.
             work: Makes one model call or tool call.
-            again: The text to send first if a process has died during this step.
+            again: A string that marks a restart of the step. If a process dies during this step, the next process runs
+                `work` again. If the caller had already received chunks, this string is sent before the new chunks.
         """
         if not self.durable:
             return await work()

@@ -109,8 +109,9 @@ async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
     """Return the tools of other agents that match the search terms, or all tools if the text is empty.
 
     Each word of the text must be a prefix of a word in the tool's name, tags or description, or in its agent's name or
-    description. A node's first search takes half a second, and later searches take 50 ms. The search waits up to a
-    second for agents that replied to an earlier search.
+    description. A node's first search collects replies for half a second, and later searches collect replies for 50 ms.
+    If an agent that is known to have tools has not replied by then, the search waits for it, up to a second in total.
+    An agent is known if it replied to the previous search, or if `ctx.peers` lists it as alive.
 
     Raises:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.

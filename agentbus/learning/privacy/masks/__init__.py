@@ -67,9 +67,9 @@ def masks(threshold: int) -> Masks:
     Args:
         threshold: the minimum number of learners whose changes a sum must include. Choose a value above the number of
             learners that may collude with the coordinator. If necessary, the threshold for a round is raised to more
-            than half of the round's learners. This stops the coordinator from splitting the learners into two groups,
-            and asking each group for different secrets that remove the masks. If learners drop out and fewer than the
-            threshold remain, the round is repeated.
+            than half of the round's learners. With a lower threshold, the coordinator could split the learners into two
+            groups, ask each group for different secrets, and combine those secrets to remove a learner's masks. If
+            learners drop out and fewer than the threshold remain, the round is repeated.
 
     Raises:
         ConfigurationError: `threshold` is below 2, or the extra ``security`` is not installed.
