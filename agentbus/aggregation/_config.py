@@ -60,8 +60,8 @@ class AggregationConfig:
         """Return the number of rounds until the estimates of `members` nodes differ by at most `precision`.
 
         In each round, the variance between the nodes' estimates is multiplied by a constant, `shrinks`. This constant
-        is about 0.3 for push-pull, and 0.5 for push-sum. When n nodes estimate their own number, the standard deviation
-        starts at sqrt(n) times the mean. The number of rounds is therefore
+        is about 0.3 for push-pull, and 0.5 for push-sum. When n nodes estimate the size of the fleet, the standard
+        deviation of their estimates starts at sqrt(n) times the mean. The number of rounds is therefore
         ``ceil(log(precision / sqrt(n)) / log(sqrt(shrinks)))``.
         """
         shrinks = PUSH_PULL_SHRINKS if self.mode == "push-pull" else PUSH_SUM_SHRINKS

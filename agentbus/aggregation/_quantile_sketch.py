@@ -115,7 +115,8 @@ class Absolute:
     def index(self, value: float) -> int:
         """Return the index of the bin that contains a value.
 
-        A bin starts at ``index * width``. Values beyond the lowest or the highest bin are counted in that bin.
+        A bin starts at ``index * width``. The index is clamped to the range from ``-2**30`` to ``2**30``, so the first
+        and the last bin also count all values beyond that range.
         """
         return min(max(floor(value / self.width), -(1 << 30)), 1 << 30)
 

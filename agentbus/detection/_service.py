@@ -140,7 +140,7 @@ class Detection(Agent):
 
         Args:
             kind: the kind of fault. The other nodes need a reproducer for it.
-            accused: the agent, in one lifetime of its node.
+            accused: the accused agent. A `PeerId` holds the agent's name and the start time of its node.
             node: the node that hosts the agent.
             evidence: the data that a reproducer needs to check the claim. All accusers of the same fault must give the
                 same evidence.

@@ -33,7 +33,7 @@ class HealingConfig:
             for this long.
         per_agent: the maximum number of restarts, quarantines and re-hostings, counted together, for one agent within
             `limit_s`.
-        per_kind: like `per_agent`, but the limit applies to all actions for one kind of fault.
+        per_kind: like `per_agent`, but the limit applies to the total for all agents and one kind of fault.
         per_fleet: like `per_agent`, but the limit applies to the total for all agents and all kinds of fault.
         limit_s: the length of the sliding time window for `per_agent`, `per_kind` and `per_fleet`.
         defer_s: if one of the limits above blocks an action, the healer retries that action and the remaining actions

@@ -52,9 +52,10 @@ class Reader:
         self._shared = lru_cache(KEPT_NODES)(self._fold)
 
     def place(self, level: int, number: int) -> TileAddress:
-        """Return the address of a tile or bundle, which includes its number of entries at this log size.
+        """Return the address of a tile or bundle, given its level and its number within that level.
 
-        `level` is the level of a tile, or -1 for a bundle.
+        `level` is the level of a tile, or -1 for a bundle. The address includes the number of entries that the file
+        holds when the log has `size` records.
         """
         return TileAddress(level, number, min(WIDTH, (self.size >> HEIGHT * max(level, 0)) - number * WIDTH))
 

@@ -44,8 +44,8 @@ class Report:
         agreed: The number of records in the largest checkpoint that matches the log, or 0 if there is no such
             checkpoint. The audit compares the log with the `checkpoints` that you pass to `verify`, and with the
             cosigned checkpoint in the log's folder.
-        witnessed: The same number as `agreed` if you passed witnesses' keys to `verify`, so that their signatures were
-            verified. Otherwise it is 0.
+        witnessed: The number of records that are covered by verified signatures of witnesses. It equals `agreed` if you
+            passed the witnesses' keys to `verify`, and is 0 otherwise.
     """
 
     checkpoint: Checkpoint | None

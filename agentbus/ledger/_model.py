@@ -85,7 +85,8 @@ class LedgerConfig:
     """Settings of a `Ledger`.
 
     Attributes:
-        queue: The number of records that may wait to be written. Further records are lost, and their count is logged.
+        queue: The number of records that may wait to be written. Further records are lost, and a record of the kind
+            `Kind.LOST` reports how many.
         batch: The number of records that are written together. Encoding and hashing them blocks the event loop for
             about 10 us each.
         whole: The size in bytes of the largest payload that is stored whole. For a larger payload, only the digest is

@@ -143,8 +143,9 @@ class Ledger(Agent):
         """Queue a record for writing, without waiting. Return False if the rules exclude it, and otherwise True.
 
         Args:
-            record: The record. A time of 0 means now, and an empty node this one. Its size, digest and payload follow
-                from `payload`, as the rules say.
+            record: The record. If its `at_us` is 0, the current time is used. If its `node` is empty, this node's name
+                is used. The ledger computes the fields `size`, `digest` and `payload` from the argument `payload`. The
+                rules decide whether the digest and the payload are stored.
 
         Raises:
             Busy: Too many records wait. The loss is counted, and recorded in the log.

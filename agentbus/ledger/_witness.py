@@ -72,7 +72,10 @@ class Witness(Agent):
         return self._cosigned.get(origin)
 
     def evidence(self, origin: str) -> list[Evidence]:
-        """Return the evidence of conflicting checkpoints for the log named `origin`. `Outcome.FORK` comes first."""
+        """Return the evidence of conflicting checkpoints for the log named `origin`.
+
+        Evidence whose outcome is `Outcome.FORK` comes first in the list.
+        """
         found = [(_EVIDENCE.index(key[1]), key[2], one) for key, one in self._evidence.items() if key[0] == origin]
         return [one for _, _, one in sorted(found, key=lambda each: each[:2])]
 

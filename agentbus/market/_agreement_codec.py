@@ -12,7 +12,11 @@ from ..wire.v1 import market_pb2 as wire
 from .agreements import Acceptance, Approval, Contest, Demand, Escrowed, Offer, Ruling, Usage
 
 Value = Demand | Offer | Acceptance | Escrowed | Usage | Approval | Contest | Ruling
-"""Any value of an agreement that `encode` and `decode` convert. See `agentbus.market.agreements`."""
+"""Any message that the parties to an agreement exchange, in the form of a Python object.
+
+`encode` and `decode` convert these objects to and from protobuf. Their classes, such as `Demand` and `Acceptance`, are
+defined in `agentbus.market.agreements`.
+"""
 Message = (
     wire.Demand | wire.Offer | wire.Acceptance | wire.Escrowed | wire.Usage | wire.Approval | wire.Contest | wire.Ruling
 )

@@ -60,8 +60,8 @@ class Beliefs:
     Attributes:
         sender: The name of the sending agent.
         claims: The winner of each task, as far as the sender knows. A task that is not listed has no winner.
-        heard: Shows how recent the sender's information is. It maps each agent, including the sender, to the latest
-            round from which the sender has that agent's information.
+        heard: Maps each agent, including the sender, to a round number. This is the round in which that agent sent the
+            newest information that has reached the sender, directly or through other agents.
     """
 
     sender: str

@@ -44,7 +44,8 @@ class Rounds:
 
         Args:
             most: The maximum number of rounds.
-            quiet: A number of rounds above the team's diameter and the delay.
+            quiet: The number of rounds for which the claims must stay the same. It must exceed the team's diameter (the
+                number of hops between the two agents that are furthest apart) plus the delay of messages in rounds.
         """
         for _ in range(most):
             self._begin()

@@ -43,8 +43,8 @@ class ReputationConfig:
             higher `alpha` gives more of the work to the pre-trusted agents.
         half_life_s: The number of seconds after which a rating has half of its original weight. If infinite, ratings
             never decay.
-        tolerance: Trust is computed iteratively. The computation ends when an iteration changes all trust values
-            together by less than this amount. Trust is then within ``tolerance / alpha`` of the exact value.
+        tolerance: Trust is computed iteratively. The computation ends when the absolute changes of all trust values in
+            one iteration add up to at most this amount. Trust is then within ``tolerance / alpha`` of the exact value.
     """
 
     pretrusted: frozenset[str]
@@ -109,10 +109,10 @@ class Reputation:
             rater: the agent that rates. Verify its name before the call.
             rated: the agent that is rated.
             satisfaction: from -1 for a failed job to 1 for one well done. Use smaller numbers for smaller jobs.
-            now: seconds; never less than in earlier calls.
+            now: the current time in seconds. It must not be less than in earlier calls.
 
         Returns:
-            Whether it counts: a rating of itself does not.
+            True if the rating was recorded. If an agent rates itself, the rating is ignored and the result is False.
 
         Raises:
             ConfigurationError: the satisfaction is not from -1 to 1, or there are too many agents or opinions.

@@ -55,9 +55,9 @@ class MembershipConfig:
         rejoin_s: A starting node announces itself to the realm with a *join* message. Nodes repeat their joins, so that
             nodes that have forgotten each other reconnect. On average, one node in the realm repeats its join every
             `rejoin_s` seconds, so each node does so every ``n * rejoin_s`` seconds. 0 disables these repetitions.
-        join_s: Seconds until a new node repeats a join that no node has answered. For this many seconds after joining,
-            a restarted node also takes precedence over its previous run, even if the clock was set back and the
-            previous run therefore seems newer.
+        join_s: Seconds until a new node repeats a join that no node has answered. This is also how long a node counts
+            as new after it has joined. A new node takes precedence over any other run with the same name, even if that
+            run has a later start time. A node can therefore restart after its clock was set back.
         answers: The expected number of nodes that answer a join. Each node answers with probability ``answers / n``.
         answer_within_s: A node that answers a join first waits for a random time of up to this many seconds.
         probe_order: How a node chooses the next node to probe. With ``"round-robin"``, it probes all nodes in an order
@@ -80,9 +80,9 @@ class MembershipConfig:
         buddy: Enable Lifeguard's buddy system, in which a ping to a suspected node informs that node of the suspicion.
         confirm: Enable Lifeguard's shrinking suspicion timeout (see `confirmations`). With False, the minimum timeout
             always applies.
-        voices: The number of nodes that must report a node as failed or suspected before this node accepts the reported
-            failure. An unanswered probe that this node sent counts as one report. With 1, as in SWIM, any single node
-            can cause any other node to be declared dead.
+        voices: How many nodes must have reported a node as suspected or failed before this node believes another node's
+            report of the failure. This node counts as one of them if its own probe went unanswered. With 1, as in SWIM,
+            any single node can cause any other node to be declared dead.
         freeze: Declare no failures while this node's own connection or event loop is unhealthy.
         lag_s: If a timer fires more than this many seconds late, the node assumes that its process was paused or short
             of CPU time. The default is a quarter of the default `period_s`.

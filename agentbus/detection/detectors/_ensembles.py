@@ -25,8 +25,8 @@ class Together(UnivariateDetector):
     Args:
         name: the name stored in snapshots.
         parts: the detectors.
-        quiet: suppresses repeated alarms. After the detector has returned a score above 0, the next `quiet` records
-            score 0 unless their score is higher than that score.
+        quiet: the number of records for which repeated alarms are suppressed. An alarm is a score above 0. For the next
+            `quiet` records after an alarm, the detector returns 0 unless a record scores higher than the alarm.
     """
 
     def __init__(self, name: str, parts: Sequence[UnivariateDetector], quiet: int = QUIET) -> None:
@@ -92,7 +92,11 @@ class EachValue:
         self._detectors: list[Detector] = []
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
-        """See `Detector.score`. If a record is a mapping that lacks one of the names, that value counts as NaN."""
+        """See `Detector.score`.
+
+        If the records are mappings, the first record determines the keys. A key that is missing from a later record
+        counts as NaN.
+        """
         value = record_of(value)
         if isinstance(value, Mapping):
             if not self._detectors:

@@ -27,10 +27,11 @@ class VerdictConfig:
         slow_again_s: the longest pause between repeated votes in an undecided case, in seconds.
         retry_s: seconds until a check with the result `UNKNOWN` is retried. The delay doubles each time.
         tries: the maximum number of attempts to check one accusation.
-        patience_s: after a node has confirmed a case, it waits this many seconds before it opens another case against
-            the same agent for the same kind of fault. If other nodes have opened several such cases, all nodes check
-            the case whose evidence string comes first in sort order. Without these rules, the votes would be split
-            across the cases, and no case would reach a quorum.
+        patience_s: how many seconds a node waits for the verdict on a case that it has confirmed. While it waits, the
+            node opens no other case against the same agent for the same kind of fault. If another node opens such a
+            case, the waiting node checks the new case only if its evidence string comes earlier in sort order. All
+            nodes therefore prefer the same case. Without these rules, the votes would be split across the cases, and no
+            case would reach a quorum.
         author_cases: the maximum number of undecided cases that one node may have opened. If max_cases > f *
             author_cases, lying nodes cannot use up all of `max_cases`, so honest nodes can still open cases.
         max_cases: the maximum number of remembered cases.

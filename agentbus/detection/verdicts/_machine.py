@@ -64,7 +64,7 @@ class Quorum:
         return self._effects()
 
     def tick(self, now: float) -> list[Effect]:
-        """Remove expired cases, and return the effects that are due, which repeat votes and retry checks."""
+        """Remove expired cases, and return the effects for the votes and checks that are due to be repeated."""
         self.docket.expire(now)
         for track in self.docket:
             if track.again_at <= now:
@@ -84,9 +84,9 @@ class Quorum:
         return None if due == inf else due
 
     def needed(self, case: Case, now: float) -> bool:
-        """Return whether a case that waits to be checked still needs the check.
+        """Return whether a queued check of `case` is still necessary.
 
-        If this method returns False, do not report a result for that check.
+        If this method returns False, skip the check, and do not report a result for it.
         """
         track = self.docket.get(case)
         if track is None or not track.busy:

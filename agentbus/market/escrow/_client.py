@@ -119,10 +119,11 @@ class EscrowClient:
         """Sets the payer's money aside for the payee. The transaction's id is the name of the hold.
 
         Args:
-            for_s: the time after which the payer may take it back, seconds.
+            for_s: the number of seconds until the hold expires. After that, the payer may take the money back.
             arbiter: the agent that decides a dispute. Without one, disputes are impossible.
-            disputable: whether the rest of a partial settlement stays held until the hold expires or the payee calls
-                `accept`. Without it, a settlement of any amount ends the hold and the payee's right to dispute.
+            disputable: what happens if `settle` pays only part of the hold. With True, the rest stays held until the
+                hold expires or the payee calls `accept`. With False, any settlement ends the hold, so the payee can no
+                longer dispute it.
         """
         with suppress(TypeError, ValueError):  # an invalid value is refused later, with its name
             for_s = float(for_s)

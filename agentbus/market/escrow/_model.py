@@ -37,11 +37,12 @@ class EscrowConfig:
         waiting: The maximum number of commands that may wait for the writer. The writer rejects further commands as
             `Busy`, and `EscrowClient` retries them.
         remember: The number of records that the writer caches, at about 700 bytes each. Other records are read on
-            demand. If a client repeats a transaction that is not in the cache, the writer must read the records of the
-            whole batch again. Before the writer refuses a command, it checks whether the transaction was already
+            demand. A transaction that has left the cache is still executed only once. If a client repeats such a
+            transaction, the commit fails, and the writer must read the records for all commands in that batch again.
+            The writer also looks up a transaction before it refuses the command, in case the transaction was already
             executed.
-        commit_s: The timeout of one commit or read on the broker. A leader election in a broker cluster takes up to 10
-            s.
+        commit_s: The timeout of one commit or read on the broker. After a timeout, `EscrowClient` retries the affected
+            commands. This can happen while a broker cluster elects a leader, which takes up to 10 s.
         replicas: The number of copies of the ledger in a cluster.
         max_bytes: The maximum size of the ledger, or -1 for no limit. Each transfer permanently takes about 320 bytes.
             A full ledger refuses all changes.
@@ -122,7 +123,8 @@ class Hold:
 class Settle:
     """Pays `amount` from the hold to the payee, and returns the rest to the payer.
 
-    Only the owner of the payer's account may send this command.
+    Only the owner of the payer's account may send this command. If the hold was created with `disputable=True` and has
+    not expired, the rest stays held instead (see `Hold`).
     """
 
     hold: str
