@@ -253,8 +253,8 @@ class Unauthorized(ConnectionFailed):
 class NotYetTrusted(Unauthorized):
     """A signed message was rejected, but may be accepted later.
 
-    There are three possible causes. The message's timestamp is ahead of this node's clock, or this node does not yet
-    know the issuer of the sender's certificate (enrolment), or the sender is temporarily blocked for misbehavior
+    This happens if the message's timestamp is ahead of this node's clock, or if this node does not yet know the issuer
+    of the sender's certificate (enrolment). It also happens while the sender is temporarily blocked for misbehavior
     (graylisted).
 
     Remedy:
@@ -333,8 +333,8 @@ class DeadlineExceeded(RequestFailed, TimeoutError):
 class Busy(RequestFailed):
     """The receiver could not take the request.
 
-    The work was not started if the cause is a full mailbox, an exceeded rate limit, or a receiver that is stopping. If
-    the agent was restarted while it handled the request, the work may be partly done.
+    If the mailbox was full, a rate limit was exceeded, or the receiver was stopping, the work was not started. If the
+    agent was restarted while it handled the request, the work may be partly done.
 
     Remedy:
         Retry after a delay, or start more agents with the same name.
@@ -404,8 +404,9 @@ class BudgetExceeded(Refused):
 
 
 class HandlerFailed(RequestFailed):
-    """The handler raised an exception that is not an agentbus error, or the agent was stopped before the handler
-    finished.
+    """The handler raised an exception, or the agent was stopped before the handler finished.
+
+    Some agentbus errors, such as `Refused`, reach the caller with their own type instead.
 
     Remedy:
         Fix the handler. The traceback is in the log of the handler's node. If the agent was stopped, `error_type` is
@@ -538,9 +539,8 @@ class AllFailed(RequestFailed):
 class PayloadTooLarge(AgentBusError, ValueError):
     """The message is too large.
 
-    The limit is 64 MiB. If the receiver does not use agentbus, the broker's own limit applies, which is 1 MiB by
-    default. A message above the broker's limit has to be transferred through the content store, and only receivers that
-    use agentbus support this.
+    The limit is 64 MiB for receivers that use agentbus, because they can fetch large messages through the content
+    store. For other receivers, the broker's own limit applies, which is 1 MiB by default.
 
     Remedy:
         Store the data with `content.put`, and send the address of the stored data instead. For receivers that do not

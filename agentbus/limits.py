@@ -32,8 +32,8 @@ class Rate:
 
     Attributes:
         per_s: The sustained rate in messages per second.
-        burst: The number of messages that may arrive at once. Unless the node has `Limits` with ``fair=True``, other
-            senders may have to wait behind this many messages from one sender.
+        burst: The number of messages that may arrive at once. A burst from one sender can delay the messages of other
+            senders. To serve the senders in turn instead, give the node `Limits` with ``fair=True``.
     """
 
     per_s: float

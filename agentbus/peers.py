@@ -16,7 +16,8 @@ class PeerId:
 
     Attributes:
         name: The name of the agent.
-        epoch: The start time of the agent's node. Each new run of the node has a higher epoch.
+        epoch: A number that identifies this run of the agent's node, and is based on the node's start time (see
+            `Context.epoch`). Each new run of the node has a higher epoch.
     """
 
     name: str
@@ -82,7 +83,7 @@ class Electorate(Protocol):
     def votes(self, node: str, key: bytes | None = None) -> bool:
         """Return whether the named node may vote.
 
-        If you pass a public key as `key`, the result is true only if the node's vote belongs to that key.
+        If you pass a public key as `key`, the node must also be enrolled with that key.
         """
         ...
 

@@ -37,8 +37,9 @@ class Delivery:
     Attributes:
         attempt: the number of this attempt to handle the message. It is always 1 for live messages. If the number is
             above 1, a handler may already have done part of the work for this event.
-        last: whether this is the last attempt that `max_deliver` allows. If so, a bug in the handler causes the event
-            to be set aside as a dead letter instead of being retried.
+        last: whether this is the last attempt that `max_deliver` allows. If the last attempt fails, the event is set
+            aside as a dead letter. However, if you did not set `max_deliver`, the event can still be retried after an
+            external failure, such as an unavailable service (see `on`).
         sequence: the event's sequence number in its stream, or 0 for live messages.
         number: the number of the frame that carried this message. A sender numbers its frames separately for each
             subject, and counts from 1 each time that it starts. The number is 0 if frames are not signed.
@@ -172,9 +173,9 @@ class Context(Speaker):
     def trace(self) -> str:
         """The W3C traceparent of the message.
 
-        If the message carried no traceparent, the value is derived from two ids: the id of this message and the id of
-        the first message in its chain. The value is empty if the context has no message. It is also empty if a plain
-        NATS client sent a live (not durable) message without a traceparent. Use `with_trace` to replace the value.
+        If the message carried no traceparent, the value is derived from the id of this message and the id of the first
+        message in its chain. This is not possible for a live (not durable) event from a plain NATS client, so the value
+        is then empty. It is also empty if the context has no message. Use `with_trace` to replace the value.
         """
         inbound = self._inbound
         if inbound is None or self._trace:

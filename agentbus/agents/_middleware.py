@@ -86,7 +86,8 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
     Args:
         attempts: the total number of calls, at least 1.
         first_s: the upper limit of the first delay in seconds. Each delay is a random time up to the current limit.
-            After each attempt, the limit is multiplied by `factor`, until it reaches `max_s`.
+        factor: the number by which the limit is multiplied after each attempt.
+        max_s: the highest value that the limit can reach, in seconds.
     """
     if attempts < 1:
         raise ConfigurationError(f"retry: attempts={attempts}: use at least 1")

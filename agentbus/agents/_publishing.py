@@ -163,8 +163,8 @@ class PublishMixin(Sender):
         Raises:
             NotConnected: the node is not connected. Nothing was buffered.
             StorageFailed: the stream did not acknowledge in time (durable only).
-            StorageFull: a durable event exceeds the broker's message size limit, so its content must be stored
-                separately, and there is no room for that content.
+            StorageFull: there is no room for the content of a large durable event. The content is stored separately if
+                the event exceeds the broker's message size limit.
             PayloadTooLarge: the message has more than 64 MiB.
             ContentFailed: a message that exceeds the broker's size limit could not be stored for its receivers.
             HopLimitExceeded: the chain of messages that led here is too long.

@@ -79,9 +79,8 @@ class RequestMixin(Sender):
         the agent's handler is cancelled too.
 
         Args:
-            what: the request message in the first form of the call. In the second form, the `@rpc` method of the
-                agent's class.
-            reply: the type of the reply in the first form of the call. In the second form, the request message.
+            what: the request message, or an `@rpc` method of the agent's class.
+            reply: the type of the reply. If `what` is a method, pass the request message here instead.
             to: the agent's name, or None for any agent that handles this type of request.
             timeout_s: the longest wait. By default, a request may wait in the agent's queue for 5 minutes, and the
                 handler then has 5 s. If the caller is itself handling a request, the wait never exceeds that request's
@@ -239,8 +238,8 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         """Reads the reply of a durable turn, starting at any chunk.
 
         A durable turn is one run of an ``@rpc(..., durable=True)`` method. Read its reply with
-        ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the block does not
-        end the turn.
+        ``async with node.follow(turn, Part) as answer: async for part in answer: ...``. Leaving the block does not end
+        the turn.
 
         Args:
             turn: the id of the turn, which is the `id` of the `Answer` that `stream` returned.

@@ -84,8 +84,9 @@ class StreamMixin(DelegationMixin):
             terms: further keyword arguments of `delegate`, such as `value`. They require `award`.
 
         Raises:
-            ConfigurationError: the arguments conflict. Entering the block and reading the chunks can raise the errors
-                of `request` and `delegate`.
+            ConfigurationError: the arguments conflict.
+            AgentBusError: the errors of `request` and `delegate`. They are raised when you enter the block or read the
+                chunks.
         """
         check_terms(terms, award)
         message, kind = pair_of(what, reply, "stream")

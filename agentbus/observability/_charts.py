@@ -63,7 +63,7 @@ class Canvas:
         size: float | None = None,
         bold: bool = False,
     ) -> None:
-        """Write text on the baseline `y`. `anchor` is the part that lies at `x`: ``start``, ``middle`` or ``end``."""
+        """Write text on the baseline `y`. `anchor` aligns the text's ``start``, ``middle`` or ``end`` with `x`."""
         weight = "bold" if bold else None
         self._add("text", escape(words), x=x, y=y, text_anchor=anchor, fill=fill, font_size=size, font_weight=weight)
 

@@ -36,7 +36,7 @@ class RealmCluster(Cluster):
             ``agentbus.security.realm.create(..., ports=...)``.
 
     Raises:
-        ConfigurationError: The realm has no key with which to sign an identity that has the `operator` role.
+        ConfigurationError: The realm's folder does not contain the signing key of the `operator` role.
     """
 
     def __init__(self, realm: RealmFolder) -> None:

@@ -4,9 +4,9 @@ TYPE is the full or short name of the request type, or the name of the behavior 
 type definitions from the agent, so you do not need the agent's Python code. With --any, leave out AGENT; the request
 then goes to any agent that handles TYPE.
 
-JSON is the request, and defaults to {}. Pass '-' to read it from standard input (up to 256 MiB). If the command has the
-type's definition, for example from --import, --descriptors or --proto, the JSON is checked before it is sent, and
-misspelt fields are reported.
+JSON is the request, and defaults to {}. Pass '-' to read it from standard input (up to 256 MiB). The command checks the
+JSON before sending it, and reports misspelt fields. This check needs the type's definition. If the agent does not
+provide the definition, you can supply it with --import, --descriptors or --proto.
 
 A streaming reply is printed chunk by chunk, as it arrives.
 

@@ -9,8 +9,8 @@ slows down and disconnects agents.
 
 All demos need the extra `demo`: pip install 'agentbus-network[demo]'.
 
-`agentbus demo team` also needs the extra `security`, and so does any demo with --secure, such as `agentbus demo heal
---secure`: pip install 'agentbus-network[demo,security]'.
+`agentbus demo team` and the --secure option also need the extra `security`. To install both extras, run
+pip install 'agentbus-network[demo,security]'.
 """
 
 from __future__ import annotations

@@ -137,15 +137,16 @@ def _wanted_words(parser: ArgumentParser, *, required: bool) -> None:
     parser.add_argument("--node", required=required, metavar="NAME", help="the name of the node")
     parser.add_argument(
         "--role",
-        help="the node's role: agent or observer. 'enroll --realm-dir' also accepts operator, approver and enroller "
-        "(default: agent)",
+        help="the node's role: agent or observer. The roles operator, approver and enroller are available only with "
+        "'agentbus identity enroll --realm-dir' (default: agent)",
     )
     parser.add_argument(
         "--agent",
         action="append",
         default=[],
         metavar="NAME",
-        help="an agent that the node may host; repeatable. 'enroll --realm-dir' also accepts '*' for any agent",
+        help="an agent that the node may host; repeatable. '*' allows any agent, but is available only with "
+        "'agentbus identity enroll --realm-dir'",
     )
     parser.add_argument(
         "--job",
@@ -245,8 +246,8 @@ def _enroll_words(parser: ArgumentParser) -> None:
         "--site",
         default="",
         metavar="NAME",
-        help="the site at which the node will run; the enrolment is then valid for longer, by the time that was set "
-        "with 'agentbus site add --alone'",
+        help="the site at which the node will run. The time that the site may work offline "
+        "('agentbus site add --alone') is added to --valid",
     )
     parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="enroll locally, using the realm in this folder")
     parser.add_argument(

@@ -44,7 +44,7 @@ def configure(parser: ArgumentParser) -> None:
         "--rate",
         metavar="R",
         help="messages per second: a number such as 500, a ramp such as 100..5000, or 'max' to send as fast as "
-        f"possible (default: {RATE}, or max with --in-flight)",
+        f"possible (default: {RATE}, or 'max' if you give --in-flight)",
     )
     parser.add_argument(
         "--duration",
@@ -64,8 +64,9 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="how long to wait for each reply or chunk. With events, it limits the wait for the broker to store each "
-        "event, and the test ends if the agents handle no event for this long "
+        help="how long to wait for each reply or chunk. For durable events, this is how long to wait for the broker to "
+        "store each event. After sending events, the test waits for the agents to handle them, but stops waiting if "
+        "the agents make no progress for this long "
         f"(default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(

@@ -39,7 +39,8 @@ def add_founding(add: Callable[..., Any], *, name: str = "--name") -> None:
         default="",
         metavar="N/TIME[:no-vote]",
         help="let each member sponsor at most N new nodes within TIME. A node's sponsor is the first member that "
-        "vouches for it. Further nodes are declined. With ':no-vote', they are admitted but have no right to vote",
+        "vouches for it. A node that exceeds its sponsor's quota is declined. With ':no-vote', such a node is admitted "
+        "but may not vote",
     )
     add(
         "--probation",

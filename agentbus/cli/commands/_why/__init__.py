@@ -1,8 +1,8 @@
 """Trace the causes of a message, or show how a job was awarded.
 
 ID is the ID of a message or a job. A message's ID is in `ctx.message_id` and in the log field `message_id`. A job's
-ID is in `deal.job` and in the log field `job`. Tracebacks show an ID in the line 'to see why'. Without ID, the command
-lists the newest jobs and their outcomes.
+ID is in `deal.job` and in the log field `job`. The traceback of a failed request or job also shows the ID, in a line
+that starts with 'to see why'. Without ID, the command lists the newest jobs and their outcomes.
 
 For a message, the command prints a tree that starts with the first message of the chain. Below each message are the
 messages that its handler sent. For a job, it shows which agents bid or refused, which agent won, and why.
