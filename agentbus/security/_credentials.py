@@ -56,8 +56,9 @@ class RealmFile:
         urls: The servers, as ``tls://host:port``.
         ca: The realm's certificate authority in PEM format. If it is empty, the system's authorities are trusted.
         tls_first: Whether the servers expect the TLS handshake before they send anything.
-        issued_s: The time at which the operator signed the version of the NATS account that this data comes from, in
-            seconds since 1970. Members reject data that is older than the data they already have.
+        issued_s: The time at which the operator signed the realm's NATS account, in seconds since 1970. The data in
+            this object comes from that version of the account. Members reject data that is older than the data they
+            already have.
         former: Replaced signing keys, for verifying durable events that were signed earlier.
         sites: The realm's sites, which are locations with their own nats-server. Maps each site's name to the number of
             seconds for which the site must be able to work without its connection to the central server. Enrolments at

@@ -54,7 +54,8 @@ class Identity:
     Attributes:
         credentials: The newest credentials.
         guard: Signs the node's frames, and accepts only signed frames.
-        electorate: The identities that have a vote in the realm's newest voter set. It is empty until a set is known.
+        electorate: The identities in the realm's newest voter set, and whether each has a vote. The electorate is empty
+            until a set is known.
         renewals: How often this object has renewed its credentials.
     """
 
@@ -221,7 +222,7 @@ class Identity:
     async def come_back(self) -> Credentials:
         """Get a new enrolment after the old enrolment has expired, and return the new credentials.
 
-        The request goes through the URL that the node itself uses.
+        This method connects to the URL that was last passed to `connection`, or to the realm's URLs by default.
 
         Raises:
             Unauthorized, Refused: It is too late for a renewal.

@@ -87,7 +87,8 @@ class Watch:
     async def next(self, *, timeout_s: float) -> Entry | None:
         """Return the next change, or None if no change arrives within `timeout_s` seconds.
 
-        Like iteration, this raises `StorageFailed` if the watch paused because its buffer was full, and cannot resume.
+        A watch pauses when its buffer is full, and resumes when you have read the buffered changes. If the watch cannot
+        resume, this method raises `StorageFailed`, as iteration does.
         """
         try:
             async with asyncio.timeout(timeout_s):

@@ -80,11 +80,11 @@ class Bucket:
             max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
             timeout_s: The timeout of each operation. A leader election takes up to 10 s.
             new_id: Generates message ids. By default they are random.
-            shrink: Whether smaller values of `history`, `replicas` and `max_bytes` apply to an existing bucket, which
-                may lose data. By default the bucket keeps the larger values. It always keeps a value that you do not
-                pass.
-            site: The site that stores the bucket, usually `Node.site`. By default, a realm with sites stores the
-                bucket at its hub, so a site needs its uplink to use the bucket.
+            shrink: Whether to lower `history`, `replicas` and `max_bytes` of an existing bucket if you pass smaller
+                values. Lowering them may lose data, so by default the bucket keeps its larger values. If you omit one
+                of these three arguments, that setting of the bucket stays as it is.
+            site: The site that stores the bucket, usually `Node.site`. By default, a realm with sites stores the bucket
+                on its central server (the hub). A site can then use the bucket only while it is connected to the hub.
 
         Raises:
             ConfigurationError: The name is invalid, `history` is out of range, or `site` is not given although the
@@ -163,8 +163,7 @@ class Bucket:
 
         Args:
             key: The key to change.
-            change: Computes the new value from the current one, which is None if there is none. It is called once per
-                attempt.
+            change: A function that takes the current value and returns the new value. It is called once per attempt.
             timeout_s: The time for all attempts. The default is the bucket's timeout.
 
         Raises:
@@ -189,8 +188,9 @@ class Bucket:
     async def purge(self, key: str) -> int:
         """Remove all revisions of a key, including its deletion marker, and return the number of revisions removed.
 
-        Watches are not notified. In a realm with identities, agents do not have the permission to purge. This method
-        then deletes the key instead, and the deletion marker expires after 60 s.
+        A purge does not notify watches. In a realm with identities, agents do not have the permission to purge. In such
+        a realm, this method performs an ordinary deletion instead, and returns 1. The deletion marker expires after
+        60 s.
         """
         if isinstance(self._transport, RestrictedTransport) and not self._transport.makes_streams:
             await self._write(Delete(key, ttl_s=FORGOTTEN_S))

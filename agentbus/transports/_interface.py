@@ -323,8 +323,8 @@ class Transport(Protocol):
             headers: The headers. Names that start with ``Nats-`` are reserved for the broker.
             expected: Store the message only if the subject's last message has this sequence number. Use 0 for a subject
                 without messages, and None to store unconditionally.
-            among: A pattern. If it is given, `expected` refers to the newest message that matches the pattern, so that
-                writers to different subjects exclude one another.
+            among: A subject pattern. If it is given, `expected` is compared with the newest message that matches the
+                pattern. Concurrent writes then conflict even if they go to different subjects within the pattern.
             ttl_s: The time to live in whole seconds, at least 1. It requires `StreamSpec.message_ttl`.
             timeout_s: The timeout in seconds. Replacing a stream's lost leader takes up to 10 s.
 
@@ -451,9 +451,9 @@ class Opened(NamedTuple):
             needed because one frame can hold the replies of several agents.
         issued_us: The time of the signature by the sender's clock, in microseconds since 1970.
         role: The role for which the sender is enrolled, or empty if the realm has no roles.
-        unheard: None for an accepted frame. If the node ignores a sender, the guard still verifies an occasional frame
-            as a sample. For such a sample, this field holds the number of frames sent and the number of seconds elapsed
-            since the previous sample.
+        unheard: None, unless the node ignores the frame's sender. The guard still verifies an occasional frame of an
+            ignored sender as a sample. For a sample, this field is the pair ``(frames, seconds)``. It gives the number
+            of frames that the sender has sent since the previous sample, and the time since that sample.
     """
 
     source: str

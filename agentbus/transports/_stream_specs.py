@@ -111,11 +111,11 @@ class StreamSpec:
             or replicas. If False, the stream keeps any existing limit that is higher.
         revision: The version number of the settings that agentbus uses for this stream. The number is stored with the
             stream.
-        revised: Limits, by name, to apply once to an existing stream whose stored `revision` is lower. These limits
-            apply even if the stream's limits were customized.
+        revised: Maps names of limits to new values. If an existing stream has a lower `revision` than these settings,
+            the new values are applied once. They replace even limits that were customized.
         sources: The streams whose messages nats-server copies into this stream. This field and all following fields are
             for realms with sites, which are locations with their own nats-server. ``memory://`` ignores these fields.
-        mirror: The stream of which nats-server keeps a copy in this stream, or None.
+        mirror: Another stream that this stream mirrors, or None. nats-server maintains the copy.
         rename: A pair of subject patterns. A message whose subject matches the first pattern is stored under the
             subject that the second pattern gives.
         metadata: Strings that are stored with the stream.
@@ -159,9 +159,9 @@ class StreamSpec:
         )
 
     def kept(self, there: StreamSpec) -> list[str]:
-        """Return a description of each limit that you set, but that is not applied because the stream would lose data.
+        """Return a description of each requested limit that is not applied to an existing stream.
 
-        `there` holds the current settings of the existing stream.
+        A limit is not applied if the stream would lose data. `there` holds the current settings of the stream.
         """
         asked = self.beside(there)
         pairs = [(name, getattr(self.limits, name), getattr(asked.limits, name)) for name in _LIMITS]

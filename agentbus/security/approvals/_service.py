@@ -46,9 +46,10 @@ class Approvals(Agent):
     Args:
         approvers: The public keys, in the NKEY format of NATS (``U...``), of the people who may approve anything on
             this node.
-        issuers: The keys that sign the realm's enrolments (certificates). With this argument, a person may also approve
-            a call if their enrolment has the role given in `role`, and lists the approval's name in `Enrolment.names`.
-            Pass the method `Identity.issuers`, so that the agent still has the current keys after a key rotation.
+        issuers: The keys that sign the realm's enrolments (certificates). If you pass this argument, enrolled people
+            may approve calls too. The person's enrolment must have the role `role`, and its `Enrolment.names` must list
+            the approval's name. Pass the method `Identity.issuers`, so that the agent still has the current keys after
+            a key rotation.
         role: The role of the people who approve.
         config: Timeouts and limits.
         durable: Publish `ApprovalDecided` as a durable event, and run an approved call only after the event is stored.

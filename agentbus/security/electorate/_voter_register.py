@@ -49,7 +49,10 @@ class Register:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members, ordered by key, including recently expired members whose node name no other key has taken."""
+        """The members, ordered by key.
+
+        A member whose enrolment has recently expired is included, unless another key now has its node name.
+        """
         names = {member.node for member in self._members.values()}
         lapsed = {key: each for key, each in self._lapsed.items() if each.node not in names}
         return tuple(member for _, member in sorted({**lapsed, **self._members}.items()))

@@ -21,8 +21,9 @@ MAX_FORKS = 16
 class Fork(NamedTuple):
     """Two signed voter sets that contradict each other.
 
-    Either the two sets have the same number, or the later set names a different predecessor than the earlier set.
-    Anybody who knows the enroller's public key can verify that the enroller has signed both.
+    Either the two sets have the same number, or they have consecutive numbers and `EpochSet.previous` of the later set
+    is not the hash of the earlier set. Anybody who knows the enroller's public key can verify that the enroller has
+    signed both.
     """
 
     one: bytes

@@ -61,8 +61,8 @@ SITES_S = 5.0
 class Enroller(Agent):
     """Enrolls nodes in a realm, and publishes which nodes have a vote.
 
-    The enroller publishes the votes as a *voter set*, which is a signed list of the realm's identities. Host one
-    enroller in each realm. If there are two enrollers, only one of them issues voter sets.
+    The enroller publishes a *voter set*, which is a signed list of the realm's identities and their right to vote. Host
+    one enroller in each realm. If there are two enrollers, only one of them issues voter sets.
 
     Args:
         folder: The realm's ``enroller/`` folder. It is read for each request, so a revocation takes effect at once.

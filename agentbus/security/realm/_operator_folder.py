@@ -199,9 +199,9 @@ class RealmFolder:
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
         """Copy the servers' list of revoked keys into this folder.
 
-        `claims` is the decoded JWT of the users' account, as the servers have it. It can list keys that were revoked
-        with another copy of this folder. Raises `ConfigurationError` if the servers have a newer signing key that this
-        copy lacks.
+        `claims` is the decoded JWT of the users' account that the servers currently use. That JWT can list keys that an
+        operator revoked while working in another copy of this folder. Raises `ConfigurationError` if the servers have a
+        newer signing key that this folder lacks.
         """
         with self.exclusive():
             public, revoked = self.public, revocations(claims)
@@ -222,13 +222,13 @@ class RealmFolder:
     def rotate(self, role: str, now_s: int, *, keep: bool = True) -> str:
         """Give a role a new signing key, and return the new JWT of the users' account.
 
-        This folder holds the identity files of the enroller and the joiner, which are valid for a year. Both files are
-        rewritten to include the new key. If one of these identities has the rotated role, it is enrolled again. Its
-        enrolment is signed with the previous key, which members already know. With ``keep=False``, the previous key is
-        revoked, so the new key signs the enrolment instead.
+        The identity files of the enroller and the joiner, which are stored in this folder, are updated to list the new
+        key. If the enroller or the joiner has the role `role`, it also gets a new enrolment, which is valid for a year.
+        By default, the old key signs that enrolment, because members already know the old key. With ``keep=False``, the
+        old key is revoked, so the new key signs the enrolment.
 
         Args:
-            keep: Whether identities issued by the current key stay valid until they expire. If False, they are
+            keep: Whether identities that the old key has issued stay valid until they expire. If False, they are
                 disconnected, and nothing signed by an earlier key of the role is accepted, not even durable events.
         """
         with self.exclusive():
@@ -284,8 +284,9 @@ class RealmFolder:
 
         Args:
             now_s: Seconds since 1970.
-            hosts: New names or addresses for the servers, one for each or one for all. By default they do not change.
-                The certificate also keeps the former hosts, which enrolled nodes use until their renewal.
+            hosts: New host names or addresses. Give one host for each server, or a single host for all servers. By
+                default, the hosts do not change. The new certificate also covers the old hosts, because enrolled nodes
+                connect to those hosts until they renew their enrolments.
         """
         ca_key = self.ca_key()
         if hosts:

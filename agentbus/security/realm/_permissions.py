@@ -121,8 +121,9 @@ class Layout:
     def streams(self) -> dict[str, tuple[str, ...]]:
         """Every stream of the realm, with the subjects that agents may store in it.
 
-        The streams hold durable events, dead letters, the records that detect replays of signed events, the content of
-        large events, voter sets, the history that nodes write for monitoring, sharded jobs, buckets and escrow ledgers.
+        There are streams for durable events, dead letters, voter sets, sharded jobs, buckets and escrow ledgers. One
+        further stream holds the content of large events, and another holds the history that nodes write for monitoring.
+        The records that detect replays of signed events also have their own stream.
         """
         realm = self.realm
         found: dict[str, tuple[str, ...]] = {

@@ -55,8 +55,9 @@ async def serve_realm(
     """Run the realm's first server inside an ``async with`` block. The server also ends if this process is killed.
 
     Args:
-        websocket_port: The port for WebSocket connections from web pages, or None for no WebSocket support. Unlike with
-            `ServerOptions`, the port uses TLS and listens on the server's own address.
+        websocket_port: The port for WebSocket connections from web pages, or None for no WebSocket support. This port
+            uses TLS, and listens on the same address as the server's NATS port. In contrast,
+            `ServerOptions.websocket_port` has no TLS, and listens on 127.0.0.1.
         websocket_origins: The origins of the web pages that may connect, as in `ServerOptions`.
 
     Raises:

@@ -79,10 +79,10 @@ class ScoreConfig:
         broken: The counter of jobs that the sender accepted but did not complete, or answered wrongly (P3b). The count
             is squared.
         invalid: The counter of frames that the sender signed, but that had to be rejected (P4). The count is squared.
-        flood: The counter of messages above the sender's rate limit (P7). The number of excess messages is divided by
-            the permitted rate per second, and the part of the count above `Parameter.free` is squared. A sender at ten
-            times its permitted rate is graylisted after 7 s. At a hundred times the rate, it is graylisted in less than
-            1 s.
+        flood: The counter of messages above the sender's rate limit (P7). Each excess message adds ``1 / rate`` to the
+            count, where ``rate`` is the permitted number of messages per second. The part of the count above
+            `Parameter.free` is squared. A sender at ten times its permitted rate is graylisted after 7 s. At a hundred
+            times the rate, it is graylisted in less than 1 s.
         forged: The counter of frames that claim to come from the key, but that the key did not sign. Anybody can forge
             such frames, so they must never push a key's score below a threshold. The settings must therefore satisfy
             ``forged.most >= gossip``.

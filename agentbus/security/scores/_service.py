@@ -76,7 +76,7 @@ class Scorekeeper(Agent):
         the sender's name in an unsigned message can be forged.
 
         Args:
-            topic: The topic of the event. See `ScoreConfig.topics`.
+            topic: The topic under which the conduct is counted. See `ScoreConfig.topics`.
         """
         key = sender if isinstance(sender, bytes) else None
         if key is None and isinstance(sender, str) and deed in (KEPT, BROKEN):
@@ -92,10 +92,10 @@ class Scorekeeper(Agent):
         return self.scores.level(seat.key) if seat else Level.FULL
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Return whether a node's vote counts on the scorekeeper's node.
+        """Return whether this scorekeeper accepts the vote of `node`.
 
-        The voting node must be at the level `FULL`. If there is a voter set, that node must also have a vote in the
-        set. See `agentbus.peers.Electorate`.
+        The vote counts only if `node` is at the level `FULL`. If there is a voter set, `node` must also have a vote in
+        the set. See `agentbus.peers.Electorate`.
         """
         if self._electorate is not None and not self._electorate.votes(node, key):
             return False

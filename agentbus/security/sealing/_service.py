@@ -135,7 +135,7 @@ class GroupKeeper(Agent):
 class GroupMember(Agent):
     """Receives a group's key from the keeper, and uses the key to encrypt and decrypt messages.
 
-    This agent holds the current key only as long as the keeper lists its public key among the members.
+    This agent has the group's current key only while the public key of `pair` is in the keeper's list of members.
 
     Args:
         group: The group's name.

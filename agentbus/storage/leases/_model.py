@@ -22,9 +22,10 @@ class LeaseConfig:
         stale_s: The time after which a lease that is not renewed becomes stale, so that a waiting agent takes it over.
             The waiting agent measures this time on its own clock. The value must exceed `renew_s` plus 10 s, which is
             the longest time that a broker cluster needs to elect a new leader.
-        gap_s: Limits how much an outage of the store counts towards `stale_s`, because the holder cannot renew the
-            lease during an outage. If more than `gap_s` passes between two successful checks of the lease, the waiting
-            agent counts only `gap_s`. The default, 0, stands for twice the larger of `poll_s` and `renew_s`.
+        gap_s: The maximum time that one outage of the store counts towards `stale_s`. This limit protects the holder,
+            which cannot renew the lease during an outage. If more than `gap_s` passes between two successful checks of
+            the lease, the waiting agent counts only `gap_s`. The default, 0, stands for twice the larger of `poll_s`
+            and `renew_s`.
         retry_s: The pause before an unacknowledged operation is repeated.
         ask_s: The timeout of one store operation.
         ttl_s: The time after which the server deletes a lease that is not renewed, or None for never. This is only

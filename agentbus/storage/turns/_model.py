@@ -42,7 +42,7 @@ class TurnLost(Conflict):
 class TurnNotFound(AgentBusError):
     """No turn with this id has started, or its journal was removed.
 
-    A journal is kept for an hour after its turn ends, and for at most seven days.
+    A journal is kept for at least an hour after its turn ends, but for at most seven days after the turn starts.
     """
 
     retryable = True
@@ -50,7 +50,7 @@ class TurnNotFound(AgentBusError):
 
 
 class TurnInterrupted(DeadlineExceeded):
-    """The process of a durable turn is gone, and no other process continued the turn within 60 s.
+    """The process that ran a durable turn is gone, and no other process continued the turn within 60 s.
 
     The turn has not failed. It continues when a node hosts its agent again.
 

@@ -54,9 +54,9 @@ def lasting_id(ctx: Context, name: str) -> str:
     Use the id in a request to a behavior that is declared with ``@rpc(..., durable=lambda asked: asked.id)``. Such a
     behavior answers each id once, so requests with the same id share one reply.
 
-    Each call of `lasting_id` returns a different id. However, a process that continues the turn runs the handler again
-    from the start, and gets the same ids again. An id starts with this agent's name and a colon. In a turn that is not
-    durable, the id is empty.
+    Within one run of the handler, each call of `lasting_id` returns a different id. A process that continues the turn
+    runs the handler again from the start, and its calls return the same ids as in the first run. An id starts with this
+    agent's name and a colon. In a turn that is not durable, the id is empty.
 
     Args:
         ctx: The handler's context.

@@ -113,7 +113,7 @@ class MemoryBroker:
         receiver: Receiver,
         forget: Callable[[MemorySubscription], None],
     ) -> MemorySubscription:
-        """Create a subscription. While the transport is connected, it keeps the subscription in the routing table."""
+        """Create a subscription. The subscription is in the routing table while its transport is connected."""
         self._subscriptions += 1
         return MemorySubscription(link, self._subscriptions, pattern, queue, receiver, forget)
 

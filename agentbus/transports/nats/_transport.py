@@ -234,7 +234,8 @@ class NatsTransport(DomainAccess):
     async def renew(self, *, timeout_s: float = 5.0) -> None:
         """Switch to a new connection with the current credentials from `resolve`.
 
-        No message is lost or duplicated, except for replies that are sent more than 10 s after the switch.
+        The switch does not lose or duplicate messages, with one exception. The old connection stays open for up to
+        10 s to receive the replies to its requests, and any later reply to those requests is lost.
 
         Raises:
             NotConnected, Unauthorized: The new connection could not be opened. The current connection stays.
