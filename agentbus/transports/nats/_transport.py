@@ -234,8 +234,9 @@ class NatsTransport(DomainAccess):
     async def renew(self, *, timeout_s: float = 5.0) -> None:
         """Switch to a new connection with the current credentials from `resolve`.
 
-        The switch does not lose or duplicate messages, with one exception. The old connection stays open for up to
-        10 s to receive the replies to its requests, and any later reply to those requests is lost.
+        The switch does not lose or duplicate messages, with one exception. A broker may accept a reply only on the
+        connection that received the request. The old connection sends such replies for up to 10 s after the switch, so
+        a later reply may be lost.
 
         Raises:
             NotConnected, Unauthorized: The new connection could not be opened. The current connection stays.
