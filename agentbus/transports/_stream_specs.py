@@ -52,7 +52,7 @@ FOREVER = default(0.0)
 class StreamLimits:
     """The limits of a stream of durable messages. When any limit is reached, the oldest messages are dropped.
 
-    If the stream already exists, only the limits that you set are changed.
+    If the stream already exists, it keeps the limits that you do not set. See `shrink` for those that you set.
 
     Attributes:
         max_bytes: The size in bytes including headers, or -1 for no limit. The server reserves this space when it

@@ -27,6 +27,7 @@ JOINED = frozenset({"Speaker"})
 """Classes that are shown with what they inherit."""
 INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")
 """Only agentbus itself can pass an argument of these types, so the reference omits such arguments."""
+STARS = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "**"}
 COLUMNS = ("type", "default", "unit", "meaning")
 
 
@@ -111,11 +112,16 @@ def shown(value: Any, name: str = "") -> str:
     if isinstance(value, int) and unit(name) == "bytes" and value >= KIB and value % KIB == 0:
         return f"{value // KIB} << 10"
     if isinstance(value, int | float):
-        return f"{value:g}" if float(value) == float(f"{value:g}") else str(value)
+        return f"{int(value):{'_' if value >= 1e5 else ''}}" if float(value).is_integer() else f"{value:g}"
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return f"{type(value).__name__}(...)"
-    if isinstance(value, tuple | list | set | frozenset | Mapping):
-        items = ", ".join(sorted(map(shown, value)) if isinstance(value, set | frozenset) else map(shown, value))
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{shown(key)}: {shown(item)}" for key, item in value.items()) + "}"
+    if isinstance(value, tuple | list | set | frozenset):
+        each = [shown(item) for item in value]
+        items = ", ".join(sorted(each) if isinstance(value, set | frozenset) else each)
+        if len(each) > 2 and len(set(each)) == 1:
+            items = f"{each[0]}, ..."
         brackets = {tuple: "()", list: "[]"}.get(type(value), "{}")
         comma = "," if type(value) is tuple and len(value) == 1 else ""
         return f"{brackets[0]}{items}{comma}{brackets[1]}"
@@ -159,16 +165,15 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
     known = {name: parameter for name, parameter in known.items() if not _is_internal(parameter)}
     rows = [
         (
-            code(name),
+            code(STARS.get(parameter.kind, "") + name),
             code(_type(parameter.annotation)),
             code(shown(made.get(name, parameter.default), name)),
             unit(name),
-            text(explained[name]),
+            text(explained.get(name, "")),
         )
         for name, parameter in known.items()
-        if name in explained
     ]
-    if rows:
+    if explained.keys() & known.keys():
         return table(("field" if is_record else "argument", *COLUMNS), rows)
     return f"Fields: {', '.join(map(code, known))}." if is_record and known else ""
 
@@ -200,9 +205,20 @@ def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
         star = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
         word = star.get(parameter.kind, "") + parameter.name
         parts.append(word if parameter.default is None or word.startswith("*") else f"{word}={parameter.default}")
-    awaited = "async" in thing.labels or str(thing.returns).startswith("Coroutine")
-    entered = any(str(mark.callable_path).endswith("asynccontextmanager") for mark in thing.decorators)
-    return f"{'async with ' if entered else 'await ' if awaited else ''}{name}({', '.join(parts)})"
+    on_class = thing.parent is not None and thing.labels & {"classmethod", "staticmethod"}
+    return f"{_keywords(thing)}{f'{thing.parent.name}.' if on_class else ''}{name}({', '.join(parts)})"
+
+
+def _keywords(thing: griffe.Function) -> str:
+    """Return the keywords that precede a call of the function."""
+    marks = {str(mark.callable_path).rpartition(".")[2] for mark in thing.decorators}
+    if "asynccontextmanager" in marks:
+        return "async with "
+    if "contextmanager" in marks:
+        return "with "
+    if str(thing.returns).startswith(("AsyncIterator", "AsyncGenerator")):
+        return "async for item in "
+    return "await " if "async" in thing.labels or str(thing.returns).startswith("Coroutine") else ""
 
 
 def _takes_internals(member: griffe.Object) -> bool:
@@ -250,12 +266,11 @@ def brief(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[s
     for name, member in members(thing, hidden):
         if isinstance(member, griffe.Function):
             read = sections(member)
-            listed = ", ".join(_names(item.annotation) for item in read.get("raises", ()))
             explained = described(read.get("parameters", ()))
             parts = [text(read["text"]), *(f"{code(argument)}: {text(said)}" for argument, said in explained.items())]
             if returned := read.get("returns"):
                 parts.append("Returns: " + text(" ".join(item.description for item in returned)))
-            parts += [f"Raises {listed}."] if listed else []
+            parts += (f"Raises {_names(item.annotation)}: {text(item.description)}" for item in read.get("raises", ()))
             yield code(signature(name, member)), "<br>".join(parts)
 
 

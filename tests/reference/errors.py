@@ -49,7 +49,7 @@ def row(kind: type[AgentBusError]) -> tuple[str, ...]:
     if not read.get("remedy"):
         raise Unclear(f"agentbus.errors.{kind.__name__}: its docstring lacks a section `Remedy:`")
     fields = ", ".join(f"`{item.name}`" for item in read.get("attributes", ()))
-    cause = text(read["text"]) + (f" Its attributes are {fields}." if fields else "")
+    cause = text(read["text"]) + (f" Attributes: {fields}." if fields else "")
     return (code(kind.__name__), str(kind.code), "yes" if kind.retryable else "no", cause, text(read["remedy"]))
 
 
@@ -57,7 +57,9 @@ def page() -> Iterator[str]:
     """The page as blocks."""
     yield "# Errors"
     yield INTRO.format(
-        travelling=", ".join(f"`{name}`" for name in sorted({*TRAVELLING, *FINER}) if name != "HandlerFailed")
+        travelling=", ".join(
+            f"`{name}`" for name in sorted({*TRAVELLING, *FINER, "TurnCancelled"}) if name != "HandlerFailed"
+        )
     )
     for base, title in GROUPS.items():
         yield f"## {title}"
