@@ -86,8 +86,9 @@ def nab_rows(folder: Path) -> Iterator[Row]:
         result = nab.score(corpus, scores, costs)
         yield _row(name, result, f"threshold {result.threshold:.3g}", least if known else None)
         yield Row(group="nab", what=f"{name}, speed", value=points_per_s, unit="points/s", bar=fastest)
+        yield from _halves(name, corpus, scores, costs)
         if name in BARS:
-            yield from _halves(name, corpus, scores, costs)
+            yield from _folders(name, corpus, scores, costs)
 
 
 def run(name: str, corpus: Sequence[nab.Series]) -> tuple[list[list[float]], float]:
@@ -117,12 +118,29 @@ def _halves(
     for _ in range(HALVINGS):
         rng.shuffle(places)
         halves = places[: len(places) // 2], places[len(places) // 2 :]
-        for chosen, judged in (halves, halves[::-1]):
-            threshold = nab.score([corpus[n] for n in chosen], [scores[n] for n in chosen], costs).threshold
-            others, theirs = [corpus[n] for n in judged], [scores[n] for n in judged]
-            seen.append(nab.score_at(others, theirs, costs, threshold).score)
+        seen += (_held_out(half, corpus, scores, costs).score for half in halves)
     note = f"mean of {len(seen)} random halves, {min(seen):.1f} to {max(seen):.1f}"
     yield Row(group="nab", what=f"{name}, threshold from other files", value=mean(seen), unit="NAB score", note=note)
+
+
+def _folders(
+    name: str, corpus: Sequence[nab.Series], scores: Sequence[Sequence[float]], costs: nab.Profile
+) -> Iterator[Row]:
+    """Score each folder that has anomalies, with the threshold that is best for the other folders."""
+    folders = [series.name.partition("/")[0] for series in corpus]
+    scored = sorted({folder for folder, series in zip(folders, corpus, strict=True) if series.windows})
+    for folder in scored if len(scored) > 1 else ():
+        result = _held_out([n for n, own in enumerate(folders) if own == folder], corpus, scores, costs)
+        yield _row(f"{name}, {folder}", result, "threshold from the other folders")
+
+
+def _held_out(
+    files: Sequence[int], corpus: Sequence[nab.Series], scores: Sequence[Sequence[float]], costs: nab.Profile
+) -> nab.Result:
+    """Score the files at these positions, with the threshold that is best for all other files."""
+    others = [n for n in range(len(corpus)) if n not in files]
+    threshold = nab.score([corpus[n] for n in others], [scores[n] for n in others], costs).threshold
+    return nab.score_at([corpus[n] for n in files], [scores[n] for n in files], costs, threshold)
 
 
 def shuttle_rows(quick: bool) -> Iterator[Row]:

@@ -16,6 +16,8 @@ APART_S = 1.5
 """Seconds between two crashes. At any time, a few crashes are not yet known to every member."""
 DOWN_S = 6.0
 """Seconds until a crashed member restarts."""
+PATIENCE_S = 60.0
+"""Seconds after which a crash of half of the members counts as undetected."""
 REFERENCES = "memberlist's defaults 10.5 s, Akka 5 s, Orleans 15 s, by formula"
 
 
@@ -62,6 +64,24 @@ def crash_many(
     return crashes
 
 
+def crash_half(config: MembershipConfig, seed: int) -> float:
+    """Crash half of the members at once. Return the seconds until every crash has been detected, or infinity."""
+    detected: dict[str, float] = {}
+
+    def notice(at: float, by: str, change: Notify) -> None:
+        if change.kind is ChangeKind.FAILED:
+            detected.setdefault(change.word.node, at)
+
+    fleet = Fleet(MEMBERS, config, seed, notice)
+    fleet.run(10.0 * config.period_s)
+    began, victims = fleet.now, fleet.rng.sample(fleet.names, MEMBERS // 2)
+    for victim in victims:
+        fleet.crash(victim)
+    while not detected.keys() >= set(victims) and fleet.now < began + PATIENCE_S:
+        fleet.run(1.0)
+    return max(detected.get(victim, float("inf")) for victim in victims) - began
+
+
 def firsts(crashes: Sequence[Crash]) -> list[float]:
     """Return the seconds from each crash to its first detection, or infinity if the crash was not detected."""
     return [min(crash.known.values(), default=float("inf")) - crash.at for crash in crashes]
@@ -85,6 +105,7 @@ def run(asked: Asked) -> list[Line]:
     ours, after, last = firsts(crashes), followers(crashes), completed(crashes)
     asked.told("the same with memberlist's default settings")
     theirs = firsts(crash_many(lan(), asked.count(150, 4), asked.seed, slower=5.0))
+    halves = [crash_half(local(), asked.seed + n) for n in range(asked.count(10, 1))]
     missing = sum(MEMBERS - 1 - len(crash.known) for crash in crashes)
     formula = local().expected_detection_s(MEMBERS)
     return [
@@ -114,6 +135,12 @@ def run(asked: Asked) -> list[Line]:
             value=quantile(last, 0.99),
             unit="s",
             reference="gossip with 128 members: 1.4 s",
+        ),
+        Line(
+            title="half of the members crash at once: until the last crash is detected, median",
+            value=median(halves),
+            unit="s",
+            reference=f"at most {max(halves):.1f} s in {len(halves)} runs",
         ),
         Line(title="members that were down or never learned of a crash", value=missing, reference="about 4 per crash"),
     ]

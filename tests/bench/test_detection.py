@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -124,6 +125,12 @@ def test_the_bench_of_a_corpus(corpus: Path, tmp_path: Path, capsys: pytest.Capt
         assert figures[name]["value"] > 80.0
         assert figures[f"{name}, speed"]["value"] > 1_000.0
     assert "NAB score" in capsys.readouterr().out
+
+
+def test_a_folder_is_scored_with_the_threshold_of_the_other_folders() -> None:
+    files = [replace(series((40, 49)), name=name) for name in ("loud/a.csv", "faint/a.csv")]
+    rows = detection._folders("made", files, [scores((40, 0.9)), scores((40, 0.5))], COSTS)
+    assert {row.what: row.value for row in rows} == {"made, faint": 0.0, "made, loud": pytest.approx(100.0)}
 
 
 def test_a_missed_bar_is_a_failure(

@@ -88,6 +88,12 @@ def test_the_check_fails_when_a_protocol_declares_nobody_failed(
     assert ("missed" in capsys.readouterr().out) is sabotaged
 
 
+def test_a_crash_of_half_of_the_members_is_timed_until_its_last_detection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(crashes, "MEMBERS", 8)
+    assert 1.0 < crashes.crash_half(local(), 1) < 12.0
+    assert crashes.crash_half(replace(local(), alpha=1e6), 1) == float("inf")
+
+
 def test_periods_to_the_first_probe_are_about_what_swim_says(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(periods, "MEMBERS", 24)
     config = replace(local(), probe_order="random", local_health=False, freeze=False, timeout_s=0.1)
