@@ -38,8 +38,8 @@ class Delivery:
         attempt: the number of this attempt to handle the message. It is always 1 for live messages. If the number is
             above 1, a handler may already have done part of the work for this event.
         last: whether this is the last attempt that `max_deliver` allows. If the last attempt fails, the event is set
-            aside as a dead letter. However, if you did not set `max_deliver`, the event can still be retried after an
-            external failure, such as an unavailable service (see `on`).
+            aside as a dead letter. With the default `max_deliver`, an external failure, such as an unavailable service,
+            can cause a retry even when `last` is true (see `on`).
         sequence: the event's sequence number in its stream, or 0 for live messages.
         number: the number of the frame that carried this message. A sender numbers its frames separately for each
             subject, and counts from 1 each time that it starts. The number is 0 if frames are not signed.
@@ -212,8 +212,8 @@ class Context(Speaker):
     def budget_owner(self) -> str:
         """The agent or node that set `budget`, or an empty string.
 
-        Like `origin`, the value is not verified. It is checked only when a model call is charged to a budget that was
-        declared with `agentbus.conversations.declare`.
+        Do not trust this value, because it is not verified when the message arrives. The right to use a budget from
+        `agentbus.conversations.declare` is checked later, when a model call is charged to that budget.
         """
         payment = self._inbound.frame.cause(self._index).budget if self._inbound else None
         return "" if payment is None else payment.owner or self.origin

@@ -161,9 +161,8 @@ class RequestMixin(Sender):
         """Sends a request to the named agents, or to all agents that handle its type, and collects the replies.
 
         The call ends as soon as `at_most` agents have replied, every agent in `to` has replied or failed, or
-        `timeout_s` has passed. An error does not count as a reply. However, once the number of replies plus errors
-        reaches `at_most`, the call waits only another half second. If the caller is cancelled, the agents' handlers are
-        cancelled too.
+        `timeout_s` has passed. If replies and errors together reach `at_most`, the call waits up to half a second for
+        more replies, and then ends. If the caller is cancelled, the agents' handlers are cancelled too.
 
         Args:
             what: as for `request`.

@@ -21,9 +21,9 @@ class BlackboardConfig:
             changes that either node has missed.
         fanout: The number of nodes to which a node sends its changes in one round.
         retransmit: Controls how often a change is sent. In a team of n nodes, each node sends a change in
-            ``retransmit * ceil(log10(n + 1))`` rounds. Each time that the node receives the same change again, it sends
-            the change in one round fewer. A node that misses a change gets it later, when it compares its board with
-            another node.
+            ``retransmit * ceil(log10(n + 1))`` rounds. Each duplicate of the change that the node receives
+            reduces the remaining number of rounds by one. A node that misses a change gets it later, when it compares
+            its board with another node.
         forget_s: Seconds for which the board remembers that a note was deleted. If a node is disconnected for longer
             than this time, its copies of deleted notes reappear on the other nodes when it reconnects.
         max_ahead_s: The timestamp of a note from another node may be at most this many seconds ahead of this node's
@@ -31,9 +31,8 @@ class BlackboardConfig:
             enough.
         max_entries: The maximum number of entries on the board. Notes, remembered deletions and tallies all count. At
             the limit, this node cannot add entries.
-        max_bytes: The approximate maximum size of all entries together. A board accepts entries from other nodes up to
-            twice `max_entries` and twice `max_bytes`, so that the copies stay equal if several nodes fill the board at
-            the same time.
+        max_bytes: The approximate maximum size of all entries together. For entries from other nodes, this limit and
+            `max_entries` are doubled. This keeps the copies equal if several nodes fill the board at the same time.
         max_value_bytes: The maximum size of one note.
         message_bytes: The approximate maximum size of one gossip message.
         burst: When a comparison shows that another node lacks entries, this node sends the entries in at most this many

@@ -32,7 +32,7 @@ NOT_STARTED = "the blackboard has not started: host it on the node, before the a
 class Blackboard(Agent):
     """Shares notes and counters among the agents of a team, with a replica on each node. The last write to a note wins.
 
-    The name that you give to this agent is the name of the team. For example,
+    A `Blackboard` is itself an agent, and its name is the name of the team. For example,
     ``agents={"couriers": Blackboard(), "anna": Courier(...)}`` creates a board for the team "couriers". Boards with the
     same name exchange their changes. Each node with a board must also host `agentbus.membership.Membership`, which
     finds the other nodes. Other agents read and write the board through a `Seat`, which the method `seat` returns.

@@ -31,7 +31,7 @@ class RealmCluster(Cluster):
     """All servers of a realm, running on this machine. Use it as an async context manager to start and stop them.
 
     Args:
-        realm: The realm's folder. The subfolder ``offline/``, which holds the realm's secret keys, may be absent. The
+        realm: The realm's folder. Its subfolder ``offline/`` is not needed, and may be absent. The
             realm's server URLs must be loopback addresses. This is the case if you created the realm with
             ``agentbus.security.realm.create(..., ports=...)``.
 

@@ -451,9 +451,9 @@ class Opened(NamedTuple):
             needed because one frame can hold the replies of several agents.
         issued_us: The time of the signature by the sender's clock, in microseconds since 1970.
         role: The role for which the sender is enrolled, or empty if the realm has no roles.
-        unheard: None, unless the node ignores the frame's sender. The guard still verifies an occasional frame of an
-            ignored sender as a sample. For a sample, this field is the pair ``(frames, seconds)``. It gives the number
-            of frames that the sender has sent since the previous sample, and the time since that sample.
+        unheard: When a node ignores a sender, the guard still verifies an occasional frame of that sender as a sample.
+            For a sample, this field is the pair ``(frames, seconds)``: the number of frames that the sender has sent
+            since the previous sample, and the time since that sample. For all other frames, it is None.
     """
 
     source: str

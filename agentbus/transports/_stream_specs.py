@@ -111,8 +111,8 @@ class StreamSpec:
             or replicas. If False, the stream keeps any existing limit that is higher.
         revision: The version number of the settings that agentbus uses for this stream. The number is stored with the
             stream.
-        revised: Maps names of limits to new values. If an existing stream has a lower `revision` than these settings,
-            the new values are applied once. They replace even limits that were customized.
+        revised: Maps names of limits to new values. If an existing stream's stored revision is lower than this spec's
+            `revision`, the new values are applied once. They replace even limits that were customized.
         sources: The streams whose messages nats-server copies into this stream. This field and all following fields are
             for realms with sites, which are locations with their own nats-server. ``memory://`` ignores these fields.
         mirror: Another stream that this stream mirrors, or None. nats-server maintains the copy.

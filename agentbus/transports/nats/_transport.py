@@ -68,8 +68,15 @@ class NatsTransport(DomainAccess):
     """The implementation of `agentbus.transport.Transport` for NATS.
 
     Args:
-        url: The broker's URL, such as ``nats://host:port`` or ``tls://host:port``. The class `Endpoint` documents the
-            URL format, and the further arguments for credentials and TLS.
+        url: ``nats://host:port`` or ``tls://host:port``, optionally with percent-encoded ``user:password@`` or
+            ``token@`` before the host. Separate the servers of a cluster with commas.
+        user, password: A user's name and password. They override any credentials in the URL.
+        token: An authentication token, instead of a user and password.
+        creds_file: The path of a ``.creds`` file with a JWT and its seed. It requires the ``nkeys`` package.
+        nkey_seed: An NKEY seed. It requires the ``nkeys`` package.
+        tls: The TLS context that verifies the server and holds the client certificate.
+        tls_first: Whether the server expects the TLS handshake before it sends INFO (``handshake_first``).
+        tls_hostname: The name that the server's certificate must contain, if it differs from the URL's host.
         name: The name of the connection. It appears in the server's monitoring, and in the inbox subjects, on which the
             connection receives replies.
         resolve: An async function that returns the broker's address and credentials as an `Endpoint`. It is called
@@ -234,9 +241,9 @@ class NatsTransport(DomainAccess):
     async def renew(self, *, timeout_s: float = 5.0) -> None:
         """Switch to a new connection with the current credentials from `resolve`.
 
-        The switch does not lose or duplicate messages, with one exception. A broker may accept a reply only on the
-        connection that received the request. The old connection sends such replies for up to 10 s after the switch, so
-        a later reply may be lost.
+        The switch does not lose or duplicate messages, with one exception. Some brokers require a reply to be sent on
+        the connection that received the request. The old connection sends such replies for up to 10 s after the switch,
+        so a later reply may be lost.
 
         Raises:
             NotConnected, Unauthorized: The new connection could not be opened. The current connection stays.
