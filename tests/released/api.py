@@ -4,8 +4,8 @@ To store the description of a release, run this file in a checkout of that relea
 
     PYTHONPATH=. python PATH/TO/api.py > PATH/TO/api-COMMIT.jsonl
 
-A name counts as released if it is in any ``__all__``, in `agentbus.load` or in ``names.txt``, if a page or an example
-imports it, or if the reference lists it.
+A name counts as released if it is in ``__all__`` of a module without a leading underscore in its path, if it is in
+`agentbus.load` or in ``names.txt``, if a page or an example imports it, or if the reference lists it.
 Each line is ``[module, name, parameters]``. The name is ``Class.member`` for a member, and ``*Name`` for an entry of
 ``__all__``. Each parameter is ``[name, kind, default]``. The parameters are null for anything that is not called.
 """
@@ -77,7 +77,7 @@ def _modules():
     package = importlib.import_module("agentbus")
     yield package
     for found in pkgutil.walk_packages(package.__path__, "agentbus."):
-        if not re.search(r"__main__|\.cli\.project|_program$", found.name):
+        if not re.search(r"\._|\.cli\.project|_program$", found.name):
             yield importlib.import_module(found.name)
 
 

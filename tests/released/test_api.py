@@ -43,9 +43,11 @@ ACCEPTED = {
         "agentbus.cli.arguments.add_link realm_help: default 'the realm' became "
         "'the realm, which is the namespace that a group of agents shares'",
     },
+    "ea65d06c": set(),
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", ACCEPTED)
 def test_the_api_of_a_release_is_intact(commit):
     lines = [json.loads(line) for line in Path(__file__).with_name(f"api-{commit}.jsonl").read_text().splitlines()]

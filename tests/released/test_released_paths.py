@@ -80,10 +80,12 @@ def test_each_released_class_is_found_where_a_pickle_names_it() -> None:
                 assert pickle.loads(f"c{module}\n{name}\n.".encode()) is found
 
 
-def test_each_module_of_the_last_release_can_be_imported() -> None:
-    paths = (HERE / "modules-423dd8fd.txt").read_text().split()
-    assert len(paths) > 700
-    assert {path for path in paths if not importlib.util.find_spec(path)} == DELETED
+@pytest.mark.parametrize(("commit", "count", "deleted"), [("423dd8fd", 828, DELETED), ("ea65d06c", 90, set())])
+def test_each_module_of_a_release_can_be_imported(commit: str, count: int, deleted: set[str]) -> None:
+    """A list has the modules of a release that are neither private nor generated."""
+    paths = (HERE / f"modules-{commit}.txt").read_text().split()
+    assert len(paths) == count
+    assert {path for path in paths if not importlib.util.find_spec(path)} == deleted
 
 
 def test_no_private_path_has_an_entry() -> None:
