@@ -1,4 +1,4 @@
-"""The last release runs beside this version, and this version opens the data of the last release: ``make released``.
+"""Releases run beside this version, and this version opens the data that they have stored: ``make released``.
 
 The data is made in each run, because sessions and journals expire by the calendar.
 """
@@ -16,7 +16,7 @@ import agentbus
 from tests.nats_server import NatsServer
 
 PEER = Path(__file__).with_name("peer.py")
-OLD, NEW = "0.1.0", agentbus.__version__
+OLD, LAST, NEW = "423dd8fd", os.environ["AGENTBUS_LAST_RELEASE"], "present"
 ORDER = ["rum", 7, ["old"]]
 
 
@@ -27,18 +27,25 @@ def server(tmp_path):
     server.kill()
 
 
+def package_of(version):
+    """Return the folder of a version's package. Version numbers cannot identify a release, because they repeat."""
+    if version == NEW:
+        return Path(agentbus.__file__).parent
+    return Path(os.environ["AGENTBUS_RELEASED"], version, "agentbus")
+
+
 @contextmanager
 def peer(version, role, server, *arguments):
     """Run a role of the peer, and yield a function that reads its next report."""
     environment = {**os.environ, "AGENTBUS_HOME": str(server.folder / "home"), "OPENAI_API_KEY": "unused"}
-    environment["PYTHONPATH"] = os.environ["AGENTBUS_RELEASED"] if version == OLD else ""
+    environment["PYTHONPATH"] = str(package_of(version).parent)
     command = [sys.executable, PEER, role, server.url, *arguments]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, cwd=server.folder, env=environment, **pipes) as process:
 
         def read():
             report = json.loads(process.stdout.readline())
-            assert report.pop("version") == version
+            assert report.pop("package") == str(package_of(version))
             return report
 
         try:
@@ -47,7 +54,7 @@ def peer(version, role, server, *arguments):
             process.kill()
 
 
-@pytest.mark.parametrize(("serving", "calling"), [(OLD, NEW), (NEW, OLD)])
+@pytest.mark.parametrize(("serving", "calling"), [(OLD, NEW), (NEW, OLD), (LAST, NEW), (NEW, LAST)])
 def test_requests_streams_events_and_jobs_cross_versions(server, serving, calling):
     with peer(serving, "serve", server) as served:
         served()
@@ -69,10 +76,11 @@ def test_requests_streams_events_and_jobs_cross_versions(server, serving, callin
     assert (doctor.returncode, problems) == ((1, of_an_old_node) if serving == OLD else (0, []))
 
 
-def test_data_of_the_last_release_opens_completely(server):
+@pytest.mark.parametrize("release", [OLD, LAST])
+def test_data_of_a_release_opens_completely(server, release):
     (server.folder / "model").mkdir()
     (server.folder / "model/weights.bin").write_bytes(bytes(range(256)) * 8192)
-    with peer(OLD, "store", server) as stored:
+    with peer(release, "store", server) as stored:
         kept = stored()
     assert kept["said"] == "one"
     server.restart(kill=False)

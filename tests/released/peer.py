@@ -1,6 +1,6 @@
-"""A program that runs unchanged on the last release and on this version: ``peer.py ROLE URL [ARGUMENTS]``.
+"""A program that runs unchanged on releases and on this version: ``peer.py ROLE URL [ARGUMENTS]``.
 
-Each role prints one line of JSON, which includes the version of agentbus. `check_last_release` runs the roles.
+Each role prints one line of JSON, which includes the folder of agentbus. `check_last_release` runs the roles.
 """
 
 import asyncio
@@ -100,7 +100,7 @@ def assistant(server, **options):
 
 
 def report(**values):
-    sys.stdout.write(json.dumps({"version": agentbus.__version__, **values}) + "\n")
+    sys.stdout.write(json.dumps({"package": agentbus.__path__[0], **values}) + "\n")
     sys.stdout.flush()
 
 
