@@ -1,4 +1,4 @@
-"""A JetStream cluster of real nats-servers on loopback, whose servers can be killed and restarted.
+"""A JetStream cluster of real nats-servers on loopback, whose servers can be killed, restarted and cut off.
 
 It is meant for tests, benchmarks and demos with failing brokers. Each server keeps its own client port and store across
 restarts. Clients and routes need passwords, which are generated for each cluster. No server outlives `stop` or, on
@@ -19,15 +19,17 @@ import signal
 import socket
 import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
+from itertools import product
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from ..errors import ServerFailed
+from ..errors import ConfigurationError, ServerFailed
 from ..transports.embedded._guardian_launcher import find_server
 from ..transports.embedded._server_guardian import die_with_parent
+from ._route_relays import RouteRelays
 
 POLL_S = 0.02
 """Seconds between two checks of whether a server responds."""
@@ -45,12 +47,19 @@ class Cluster:
         servers: The number of servers. Three servers survive the loss of one. A single server runs without clustering.
         folder: The folder for configurations, logs and stores. By default, a temporary folder is created and removed.
         settings: Additional settings for each server, such as ``{"max_payload": 65536}``.
+        partitions: Whether `partition` can be used. The traffic between the servers then passes through relays on the
+            current event loop, so it is slower, and it stops while the loop is blocked.
     """
 
     _probe = ("cluster-probe", "cluster-probe")  # the name and subject of the stream that tests for a quorum
 
     def __init__(
-        self, servers: int = 3, *, folder: Path | None = None, settings: Mapping[str, Any] | None = None
+        self,
+        servers: int = 3,
+        *,
+        folder: Path | None = None,
+        settings: Mapping[str, Any] | None = None,
+        partitions: bool = False,
     ) -> None:
         self._own_folder = folder is None
         self._folder = (folder or Path(tempfile.mkdtemp(prefix="agentbus-cluster-"))).absolute()
@@ -60,6 +69,8 @@ class Cluster:
         ports = free_ports(2 * servers)
         self._ports, self._route_ports = ports[:servers], ports[servers:]
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
+        self._partitions = partitions
+        self._relays: RouteRelays | None = None
 
     async def __aenter__(self) -> Self:
         try:
@@ -97,6 +108,9 @@ class Cluster:
         Raises:
             ServerFailed: The cluster was not ready in time. The message contains the end of a server's log.
         """
+        if self._partitions and self._relays is None:
+            self._relays = RouteRelays(self._route_ports)
+            await self._relays.start()
         try:
             async with asyncio.timeout(timeout_s):
                 for index in range(len(self)):
@@ -136,6 +150,55 @@ class Cluster:
         """Resume a frozen server."""
         self._processes[index].send_signal(signal.SIGCONT)
 
+    def partition(self, first: Collection[int], second: Collection[int], *, one_way: bool = False) -> None:
+        """Silently hold the traffic between two groups of servers, in addition to earlier partitions.
+
+        Clients still reach every server. A server that is in neither group still reaches both groups.
+
+        Args:
+            one_way: Hold only the traffic that the first group sends to the second group.
+
+        Raises:
+            ConfigurationError: The cluster does not run with ``partitions=True``, or the groups are invalid.
+        """
+        relays = self._running_relays()
+        if not first or not second or set(first) & set(second) or not {*first, *second} <= set(range(len(self))):
+            raise ConfigurationError(
+                f"{list(first)} and {list(second)} are not two separate groups of servers. "
+                f"Give each group at least one index from 0 to {len(self) - 1}, and use no index in both."
+            )
+        relays.hold(product(first, second))
+        if not one_way:
+            relays.hold(product(second, first))
+
+    def heal(self) -> None:
+        """End all partitions. Held traffic arrives late, and the servers reconnect in the background.
+
+        Raises:
+            ConfigurationError: The cluster does not run with ``partitions=True``.
+        """
+        self._running_relays().release()
+
+    async def elect(self, stream: str, index: int, *, timeout_s: float = 20.0) -> None:
+        """Make a server the leader of a stream. The server must hold a replica of the stream.
+
+        Raises:
+            ServerFailed: The server did not become the leader in time.
+        """
+        name, why = self._name(index), "no answer"
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    reply = await self._asked(index, f"STREAM.INFO.{stream}", {})
+                    if "error" not in reply:
+                        if len(self) == 1 or reply.get("cluster", {}).get("leader") == name:
+                            return
+                        wish = {"placement": {"preferred": name}}
+                        reply = await self._asked(index, f"STREAM.LEADER.STEPDOWN.{stream}", wish)
+                    why = str(reply.get("error", {}).get("description", "another server leads it"))
+                    await asyncio.sleep(5 * POLL_S)
+        raise ServerFailed(f"server {index} did not become the leader of stream {stream} within {timeout_s:g} s: {why}")
+
     async def leader(self, stream: str, *, timeout_s: float = 10.0) -> int:
         """Return the index of a stream's leader. Raises `ServerFailed` if no leader is found in time."""
         why = "no server runs"
@@ -161,33 +224,44 @@ class Cluster:
         for process in self._processes.values():
             process.wait()
         self._processes.clear()
+        if self._relays is not None:
+            relays, self._relays = self._relays, None
+            await relays.stop()
         if self._own_folder:
             await asyncio.to_thread(shutil.rmtree, self._folder, ignore_errors=True)
 
     # Internals.
 
+    def _running_relays(self) -> RouteRelays:
+        if self._relays is None:
+            raise ConfigurationError(
+                "this cluster has no relays between its servers. Create it with partitions=True, and start it first."
+            )
+        return self._relays
+
     def _name(self, index: int) -> str:
         return f"server-{index}"
 
     def _home(self, index: int) -> Path:
-        """Return the working folder of a server, which contains its ``server.conf``."""
+        """Return the working folder of a server, which contains its configuration."""
         return self._folder / self._name(index)
 
-    def _furnish(self, index: int) -> None:
-        """Write a server's configuration."""
+    def _furnish(self, index: int) -> str:
+        """Write a server's configuration, and return the name of the file."""
         folder = self._home(index)
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "server.conf"
         config.touch(mode=0o600)
         config.write_text(self._config(index, folder), "utf-8")
+        return config.name
 
     def _launch(self, index: int) -> None:
         binary = find_server()
-        self._furnish(index)
+        config = self._furnish(index)
         folder = self._home(index)
         with (folder / "server.log").open("ab") as log:
             self._processes[index] = subprocess.Popen(
-                [binary, "-c", "server.conf"],
+                [binary, "-c", config],
                 cwd=folder,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -213,6 +287,7 @@ class Cluster:
                 "routes": [
                     f"nats://{login}@{_HOST}:{port}" for port in self._route_ports if port != self._route_ports[index]
                 ],
+                **(self._relays.settings(index, f"{login}@") if self._relays else {}),
             }
         return json.dumps(settings, indent=2)
 

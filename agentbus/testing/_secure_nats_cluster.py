@@ -1,4 +1,4 @@
-"""The nats-servers of a secure realm (see `agentbus.security`), which can be killed and restarted.
+"""The nats-servers of a secure realm (see `agentbus.security`), which can be killed, restarted and cut off.
 
 This works like `Cluster`, but with the TLS settings and permissions in the realm's folder. It writes only to that
 folder, and enrols an operator identity for its own requests to the servers.
@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from ..errors import AgentBusError, ConfigurationError
+from ..messaging._site_server_config import config_text
 from ..security._nkeys import KeyPair
 from ..security._node_credential_rotation import Identity
 from ..security.realm._identity_issuer import Wanted
@@ -25,6 +26,9 @@ from ._nats_cluster import ASK_S, Cluster
 ASKS_AS = "cluster-probe"
 """The node name under which the cluster sends its own requests."""
 VALID_S = 86400
+_RELAYED = "relayed.conf"
+"""The copy of a server's configuration whose routes lead through the relays."""
+_CLUSTER = "cluster: "
 
 
 class RealmCluster(Cluster):
@@ -34,13 +38,14 @@ class RealmCluster(Cluster):
         realm: The realm's folder. Its subfolder ``offline/`` is not needed, and may be absent. The
             realm's server URLs must be loopback addresses. This is the case if you created the realm with
             ``agentbus.security.realm.create(..., ports=...)``.
+        partitions: Whether `partition` can be used, as for `Cluster`.
 
     Raises:
         ConfigurationError: The realm's folder does not contain the signing key of the `operator` role.
     """
 
-    def __init__(self, realm: RealmFolder) -> None:
-        super().__init__(realm.state.servers, folder=realm.folder / "servers")
+    def __init__(self, realm: RealmFolder, *, partitions: bool = False) -> None:
+        super().__init__(realm.state.servers, folder=realm.folder / "servers", partitions=partitions)
         self._urls = tuple(realm.public.urls)
         self._ports = [_port(url) for url in self._urls]
         self._probe = (f"agentbus_{realm.public.realm}_dead", f"{realm.public.realm}.dead.>")
@@ -48,10 +53,18 @@ class RealmCluster(Cluster):
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=ASKS_AS, role="operator")
         self._operator = realm.enroll(pair, wanted, int(time.time()), VALID_S)
+        if partitions and len(self) > 1:
+            self._route_ports = [int(self._split_config(index)[1]["port"]) for index in range(len(self))]
 
     def url_of(self, index: int) -> str:
         """Return the URL of one server. Connecting to it requires an identity."""
         return self._urls[index]
+
+    async def elect(self, stream: str, index: int, *, timeout_s: float = 20.0) -> None:
+        """Raise `ConfigurationError`, because no identity of a realm may change the leader of a stream."""
+        raise ConfigurationError(
+            f"no identity may change the leader of stream {stream}. Call leader() to find the server that leads it."
+        )
 
     # Internals.
 
@@ -61,8 +74,23 @@ class RealmCluster(Cluster):
     def _home(self, index: int) -> Path:
         return self._realm.server(index + 1).absolute()
 
-    def _furnish(self, index: int) -> None:
-        """Do nothing, because the realm's folder already has the configuration."""
+    def _furnish(self, index: int) -> str:
+        """Return the name of the realm's own configuration, or write a copy that uses the relays."""
+        if self._relays is None or len(self) == 1:
+            return "server.conf"
+        others, cluster = self._split_config(index)
+        relayed = config_text({"cluster": {**cluster, **self._relays.settings(index)}})
+        (self._home(index) / _RELAYED).write_text(f"{others}\n{relayed}", "utf-8")
+        return _RELAYED
+
+    def _split_config(self, index: int) -> tuple[str, dict[str, Any]]:
+        """Return a server's configuration without its ``cluster`` block, and the settings in that block."""
+        path = self._home(index) / "server.conf"
+        lines = path.read_text("utf-8").splitlines()
+        for number, line in enumerate(lines):
+            if line.startswith(_CLUSTER):
+                return "\n".join(lines[:number] + lines[number + 1 :]), json.loads(line.removeprefix(_CLUSTER))
+        raise ConfigurationError(f"{path} has no line for the cluster. Use the file as `agentbus realm init` wrote it.")
 
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
         transport = Identity(self._operator).connection(self.url_of(index))
