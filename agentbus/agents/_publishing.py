@@ -109,7 +109,7 @@ async def _store(
     known = await place
     if isinstance(known, Stored):
         return known
-    return await writer.again(known, sender._timeout_s(None))  # pyright: ignore[reportPrivateUsage]
+    return await writer.again(known, sender._store_timeout_s(None))  # pyright: ignore[reportPrivateUsage]
 
 
 def _as_async(function: Any) -> Any:
@@ -156,7 +156,7 @@ class PublishMixin(Sender):
             plain: send only the protobuf bytes, for clients that do not use agentbus. Requires `subject`.
             subject: the NATS subject to publish on, which can be any subject. Requires `plain`.
             timeout_s: how long to wait for the stream to acknowledge a durable event, or for a congested connection to
-                accept more data. The default is 5 s.
+                accept more data. The defaults are 30 s and 5 s. A handler's deadline shortens both.
             budget: the name of a budget, which is a spending limit for calls to language models. The model calls that
                 the event causes are charged to this budget. The default is the budget of the message being handled.
 
@@ -205,9 +205,9 @@ class PublishMixin(Sender):
             if (remaining := self._remaining_s()) is not None:
                 check_time_left(f"{lane.type_name}, which is not stored", remaining, StorageFailed)
             try:
-                return await port.store_in(lane, message, cause, self._timeout_s(timeout_s))
+                return await port.store_in(lane, message, cause, self._store_timeout_s(timeout_s))
             except PayloadTooLarge:
-                return await port.store_large(lane.subject, message, hops, cause, self._timeout_s(timeout_s))
+                return await port.store_large(lane.subject, message, hops, cause, self._store_timeout_s(timeout_s))
         where = port.bus.subjects.event(full_name(message), topic)
         try:
             port.put_alone(where, message, hops, cause)

@@ -23,6 +23,7 @@ from ..messaging._port_requests import QUEUE_S
 from ..messaging._sending_port import Port
 from ..messaging._serialization import Cause
 from ..peers import PeerView
+from ..transports._domains import storage_timeout_s
 from ._send_argument_validation import USUAL_S, check_timeout
 
 OVER_S = 0.01
@@ -98,7 +99,7 @@ class Sender(ABC):
         """Seconds until the deadline of the request that is being handled, or None."""
         return None
 
-    def _timeout_s(self, asked: float | None, name: str = "timeout_s") -> float:
+    def _timeout_s(self, asked: float | None, name: str = "timeout_s", default_s: float = TIMEOUT_S) -> float:
         try:
             unusual = asked is not None and not -USUAL_S < asked < USUAL_S
         except TypeError:
@@ -107,8 +108,12 @@ class Sender(ABC):
             check_timeout(name, asked)
         remaining = self._remaining_s()
         if remaining is None:
-            return TIMEOUT_S if asked is None else asked
-        return min(TIMEOUT_S if asked is None else asked, remaining)
+            return default_s if asked is None else asked
+        return min(default_s if asked is None else asked, remaining)
+
+    def _store_timeout_s(self, asked: float | None) -> float:
+        """Return the timeout of a durable event, whose default outlasts an election."""
+        return self._timeout_s(asked, default_s=storage_timeout_s(self._port().bus.transport))
 
     def _patience(self, asked: float | None) -> tuple[float, float]:
         """Returns the timeout of a request and the additional time that it may wait in a queue. The queue time is 0 if

@@ -15,7 +15,7 @@ from ..errors import Conflict, LedgerInvalid, NotConnected
 from ..messaging._site_placement import hub_of
 from ..storage import Bucket, Put
 from ..transports._interface import Transport
-from ..transports._stream_specs import ONE, default
+from ..transports._stream_specs import REPLICAS, default
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 Batch = tuple[int, list[bytes]]
@@ -137,7 +137,7 @@ class InBucket:
     It is always 0, because the broker stores a value whole or not at all.
     """
 
-    def __init__(self, name: str, *, under: str = "", replicas: int = ONE, max_bytes: int = MAX_BYTES) -> None:
+    def __init__(self, name: str, *, under: str = "", replicas: int = REPLICAS, max_bytes: int = MAX_BYTES) -> None:
         self.max_entry = MAX_ENTRY
         self._name = name
         self._under = f"{check_name(under, 'token of keys')}." if under else ""

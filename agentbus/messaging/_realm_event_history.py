@@ -22,7 +22,7 @@ from typing import Any, cast
 from .._subjects import worker_name, worker_number
 from ..errors import AgentBusError, said
 from ..transports._interface import Consumption, RestrictedTransport, Transport
-from ..transports._stream_specs import ONE, StoredMessage, StreamLimits, StreamSpec, default
+from ..transports._stream_specs import REPLICAS, StoredMessage, StreamLimits, StreamSpec, default
 from ._bus import Bus
 from ._site_placement import locate
 from ._site_streams import placed_history
@@ -48,13 +48,13 @@ RETRY_S = 10.0
 _PRIVATE = "_agentbus_private"
 
 
-def history_spec(realm: str, replicas: int = ONE) -> StreamSpec:
+def history_spec(realm: str, replicas: int = REPLICAS) -> StreamSpec:
     """Describe the history stream. When it is full, it drops its oldest entries."""
     limits = StreamLimits(max_bytes=default(HISTORY_BYTES), max_age_s=default(HISTORY_S), replicas=replicas)
     return StreamSpec(name=f"agentbus_{realm}_history", subjects=(f"{realm}.history.>",), limits=limits, shrink=False)
 
 
-async def ensure_history(transport: Transport, realm: str, replicas: int = ONE) -> None:
+async def ensure_history(transport: Transport, realm: str, replicas: int = REPLICAS) -> None:
     """Create the history stream. At a hub, it also copies those of the sites. Raises `StorageFailed`."""
     await transport.ensure_stream(placed_history(await locate(transport, realm), history_spec(realm, replicas)))
 
@@ -191,7 +191,7 @@ class HistoryWriter:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self.replicas: int = ONE
+        self.replicas: int = REPLICAS
         self._queue: deque[tuple[str, bytes]] = deque()
         self._repeats: dict[tuple[str, str, str, str, type], _Repeats] = {}
         self._task: asyncio.Task[None] | None = None

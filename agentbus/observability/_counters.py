@@ -189,6 +189,7 @@ class NodeStatistics:
 
     Attributes:
         frames_sent, frames_received, messages_sent, malformed, lost: See `BusCounters`.
+        storage_outages: How often the node was connected to a cluster, but could not store for several seconds.
         unconfirmed: An upper bound on the live messages that did not reach the broker because the connection was lost
             just after they were sent.
         unhandled: Messages for an agent that has no behavior for their type, and messages that this node sent to an
@@ -211,6 +212,7 @@ class NodeStatistics:
     open_calls: int
     agents: dict[str, AgentStatistics] = field(default_factory=dict[str, AgentStatistics])
     unconfirmed: int = 0
+    storage_outages: int = 0
 
 
 class CountedAgent(Protocol):

@@ -479,6 +479,7 @@ class Node(Speaker):
             open_calls=len(self.bus.calls),
             agents={name: cell.statistics() for name, cell in self.cells.items()} if agents else {},
             unconfirmed=self.bus.unconfirmed,
+            storage_outages=getattr(self._transport, "storage_outages", 0),
         )
 
     def activity(self) -> ActivityTracker:

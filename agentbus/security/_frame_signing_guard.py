@@ -29,6 +29,7 @@ from operator import itemgetter
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Transport
+from ..transports._stream_specs import REPLICAS
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
@@ -155,7 +156,7 @@ class Guard:
         skew_s: float = 2.0,
         durable_s: float = 30 * 86400.0,
         capacity: int = CAPACITY,
-        replicas: int = 1,
+        replicas: int = REPLICAS,
         clock: Callable[[], float] | None = None,
         batch_signatures: bool = False,
     ) -> None:

@@ -11,7 +11,7 @@ from .._validation import settle_numbers
 from ..errors import ConfigurationError
 from ..peers import PeerId
 from ..storage.leases._model import LeaseConfig
-from ..transports._stream_specs import FOREVER, ONE, StreamLimits
+from ..transports._stream_specs import FOREVER, REPLICAS, StreamLimits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +131,7 @@ class ShardJob:
 
     name: str
     shards: int
-    replicas: int = ONE
+    replicas: int = REPLICAS
 
     def __post_init__(self) -> None:
         settle_numbers(self)

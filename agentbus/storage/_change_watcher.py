@@ -1,8 +1,8 @@
 """Streams the changes of a store through a bounded buffer.
 
-Invariants: revisions increase, and each revision that the stream keeps is returned once. When the buffer is full, the
-watch pauses until the buffer has been read, and then resumes. With a history of one revision, the stream does not keep
-replaced values, so a slow watch returns fewer and newer values.
+Invariants: revisions increase unless the broker is restored from a backup, and each revision that the stream keeps is
+returned once. When the buffer is full, the watch pauses until the buffer has been read, and then resumes. With a
+history of one revision, the stream does not keep replaced values, so a slow watch returns fewer and newer values.
 """
 
 from __future__ import annotations

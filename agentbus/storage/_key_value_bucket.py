@@ -3,29 +3,25 @@
 Invariants: a key's value is the last message on its subject. A deletion is a message with the header ``KV-Operation:
 DEL``. A revision is a sequence number of the stream. A full stream refuses writes. An acknowledged value is dropped
 only when a newer write of its key replaces it.
-
-Reference: NATS ADR-8 (key-value store).
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 import secrets
 from collections.abc import Callable, Sequence
 
-from .._subjects import check_name, check_subject
-from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
-from ..transports._domains import uplink_hint
-from ..transports._interface import RestrictedTransport, StoredMessage, StreamLimits, StreamSpec, Transport, Write
-from ..transports._stream_specs import FOREVER, MARKER, ONE, default
+from .._subjects import check_name
+from ..errors import ConfigurationError, Conflict, StorageFailed
+from ..transports._domains import storage_timeout_s, uplink_hint
+from ..transports._interface import ConfirmedReading, RestrictedTransport, StreamLimits, StreamSpec, Transport
+from ..transports._stream_specs import FOREVER, ONE, REPLICAS, STORAGE_S, default
 from ._bucket_placement import transport_for
+from ._bucket_stream import OPERATION, BucketStream  # noqa: F401 - a release has exported OPERATION from here
 from ._change_watcher import Watch
+from ._pending_write import PendingWrite
 from ._store_interface import Delete, Entry, Put
 
-OPERATION = "KV-Operation"
-_DELETED = ("DEL", "PURGE")
-_KEY = re.compile(r"[A-Za-z0-9_=/-]+(\.[A-Za-z0-9_=/-]+)*")
 MAX_BYTES = default(64 << 20)
 """The default size of a bucket, in bytes."""
 LARGEST = 32 << 20
@@ -48,11 +44,10 @@ class Bucket:
 
     def __init__(self, transport: Transport, name: str, *, timeout_s: float, new_id: Callable[[], str]) -> None:
         self.name = name
-        self.stream = f"KV_{name}"
-        self._prefix = f"$KV.{name}."
+        self._backend = BucketStream(transport, name, timeout_s, new_id)
+        self.stream = self._backend.name
         self._transport = transport
         self._timeout_s = timeout_s
-        self._new_id = new_id
 
     @classmethod
     async def open(
@@ -62,9 +57,9 @@ class Bucket:
         *,
         realm: str = "agentbus",
         history: int = ONE,
-        replicas: int = ONE,
+        replicas: int = REPLICAS,
         max_bytes: int = MAX_BYTES,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
         new_id: Callable[[], str] | None = None,
         shrink: bool = False,
         site: str | None = None,
@@ -76,9 +71,11 @@ class Bucket:
             name: A name that matches ``[A-Za-z0-9_-]+``. Each realm has separate buckets.
             realm: The name of the realm, usually `Context.realm`.
             history: The number of revisions to keep of each key, 1 to 64.
-            replicas: The number of copies in a cluster, 1 to 5.
+            replicas: The number of copies in a cluster, 1 to 5. By default, a new bucket gets three, or as many as the
+                servers can hold.
             max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
-            timeout_s: The timeout of each operation. A leader election takes up to 10 s.
+            timeout_s: The timeout of each operation. The default outlasts two leader elections. For a bucket behind a
+                site's uplink, the default is 5 s.
             new_id: Generates message ids. By default they are random.
             shrink: Whether to lower `history`, `replicas` and `max_bytes` of an existing bucket if you pass smaller
                 values. Lowering them may lose data, so by default the bucket keeps its larger values. If you omit one
@@ -96,6 +93,7 @@ class Bucket:
             raise ConfigurationError(f"history={history} is out of range. A bucket keeps 1 to 64 revisions of a key")
         full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
         transport = await transport_for(transport, realm, name, site)
+        timeout_s = storage_timeout_s(transport, timeout_s)
         bucket = cls(transport, full_name, timeout_s=timeout_s, new_id=new_id or _random_id)
         spec = StreamSpec(
             name=bucket.stream,
@@ -123,9 +121,26 @@ class Bucket:
         """
         return uplink_hint(self._transport)
 
-    async def get(self, key: str) -> Entry | None:
-        """See `Store.get`."""
-        entry = await self._last(key)
+    async def get(self, key: str, *, confirmed: bool = False) -> Entry | None:
+        """Return the entry of a key, or None if the key does not exist or was deleted.
+
+        Args:
+            key: The key to read.
+            confirmed: Whether a majority of the bucket's servers must confirm the result. In a cluster, a plain read
+                can be up to 20 s old, because a leader that is cut off still answers. Use a confirmed read if you act
+                on the result without a compare-and-set. It writes nothing, and needs no further permissions. It takes
+                a few round trips, or up to a second on an idle cluster with identities.
+
+        Raises:
+            StorageFailed: The bucket did not respond in time, or no majority confirmed the result.
+            ConfigurationError: `confirmed` is set, and the transport is a custom one that cannot confirm reads.
+        """
+        if confirmed and not isinstance(self._transport, ConfirmedReading):
+            raise ConfigurationError(
+                f"{type(self._transport).__name__} cannot confirm reads. Give it the method last_confirmed, as "
+                "NatsTransport has, or read without confirmed=True."
+            )
+        entry = await self._last(key, confirmed=confirmed)
         return None if entry is None or entry.deleted else entry
 
     async def revision(self, key: str) -> int:
@@ -139,13 +154,19 @@ class Bucket:
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
         """See `Store.create`."""
-        try:
-            return await self._write(Put(key, value, 0, ttl_s))
-        except Conflict:
-            entry = await self._last(key)
-            if entry is None or not entry.deleted:
-                raise
-        return await self._write(Put(key, value, entry.revision, ttl_s))
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        expected = 0
+        while True:
+            try:
+                return await self._write(Put(key, value, expected, ttl_s))
+            except Conflict:
+                # The key may have been deleted, and only a confirmed read proves that it has a value.
+                entry = await self._last(key)
+                if entry is None or not entry.deleted or entry.revision <= expected:
+                    entry = await self._last(key, confirmed=True)
+                if (entry is not None and not entry.deleted) or asyncio.get_running_loop().time() >= deadline:
+                    raise
+                expected = 0 if entry is None else entry.revision
 
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
         """See `Store.update`."""
@@ -181,9 +202,7 @@ class Bucket:
 
     async def commit(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
         """See `Store.commit`. A commit has at most 1,000 changes, and may name each key only once."""
-        writes = [self._spelled(change) for change in changes]
-        stored = await self._transport.store_all(writes, message_id=self._new_id(), timeout_s=self._timeout_s)
-        return tuple(each.sequence for each in stored)
+        return await PendingWrite(self._backend, changes).send()
 
     async def purge(self, key: str) -> int:
         """Remove all revisions of a key, including its deletion marker, and return the number of revisions removed.
@@ -195,26 +214,26 @@ class Bucket:
         if isinstance(self._transport, RestrictedTransport) and not self._transport.makes_streams:
             await self._write(Delete(key, ttl_s=FORGOTTEN_S))
             return 1
-        return await self._transport.purge(self.stream, self._subject(key), timeout_s=self._timeout_s)
+        return await self._transport.purge(self.stream, self._backend.subject(key), timeout_s=self._timeout_s)
 
     async def history(self, key: str) -> tuple[Entry, ...]:
         """Return the stored revisions of a key, including deletions, oldest first."""
         found: list[Entry] = []
-        subject = self._subject(key)
+        subject = self._backend.subject(key)
         while True:
             after = found[-1].revision if found else 0
             message = await self._transport.after(self.stream, subject, after, timeout_s=self._timeout_s)
             if message is None:
                 return tuple(found)
-            found.append(self._entry(message))
+            found.append(self._backend.entry(message))
 
     async def entries(self, pattern: str = ">") -> tuple[Entry, ...]:
         """See `Store.entries`."""
         deadline = asyncio.get_running_loop().time() + self._timeout_s
-        subject = self._pattern(pattern)
+        subject = self._backend.pattern(pattern)
         found: dict[str, Entry] = {}
         async with self.watch(pattern) as changes:
-            while (newest := await self._transport.last(self.stream, subject)) is not None:
+            while (newest := await self._transport.last(self.stream, subject, timeout_s=self._timeout_s)) is not None:
                 if await _reached(changes, newest.sequence, found):
                     break
                 if asyncio.get_running_loop().time() >= deadline:
@@ -230,52 +249,16 @@ class Bucket:
 
     def watch(self, pattern: str = ">", *, after: int | None = None) -> Watch:
         """See `Store.watch`."""
-        return Watch(self._transport, self.stream, self._pattern(pattern), self._entry, after, self._timeout_s)
+        return Watch(
+            self._transport, self.stream, self._backend.pattern(pattern), self._backend.entry, after, self._timeout_s
+        )
 
-    async def _last(self, key: str) -> Entry | None:
-        message = await self._transport.last(self.stream, self._subject(key), timeout_s=self._timeout_s)
-        return None if message is None else self._entry(message)
+    async def _last(self, key: str, *, confirmed: bool = False) -> Entry | None:
+        found = await self._backend.latest(key, confirmed=confirmed)
+        return None if found is None else found.entry
 
     async def _write(self, change: Put | Delete) -> int:
-        write = self._spelled(change)
-        stored = await self._transport.store(
-            write.subject,
-            write.body,
-            message_id=self._new_id(),
-            headers=write.headers,
-            expected=write.expected,
-            ttl_s=write.ttl_s,
-            timeout_s=self._timeout_s,
-        )
-        return stored.sequence
-
-    def _spelled(self, change: Put | Delete) -> Write:
-        subject = self._subject(change.key)
-        if isinstance(change, Delete):
-            return Write(
-                subject=subject, body=b"", headers={OPERATION: "DEL"}, expected=change.expected, ttl_s=change.ttl_s
-            )
-        return Write(subject=subject, body=change.value, expected=change.expected, ttl_s=change.ttl_s)
-
-    def _entry(self, message: StoredMessage) -> Entry:
-        headers = message.headers or {}
-        deleted = headers.get(OPERATION, "PUT") in _DELETED or MARKER in headers
-        return Entry(
-            key=message.subject.removeprefix(self._prefix),
-            value=b"" if deleted else message.body,
-            revision=message.sequence,
-            deleted=deleted,
-        )
-
-    def _subject(self, key: str) -> str:
-        if not _KEY.fullmatch(key):
-            raise SubjectError(
-                f"{key!r} is not a valid key. Use letters, digits, '_', '=', '/' and '-', in tokens separated by '.'"
-            )
-        return self._prefix + key
-
-    def _pattern(self, pattern: str) -> str:
-        return self._prefix + check_subject(pattern, pattern=True, what="pattern of keys")
+        return (await PendingWrite(self._backend, (change,)).send())[0]
 
 
 async def _reached(changes: Watch, revision: int, found: dict[str, Entry]) -> bool:

@@ -2,10 +2,12 @@
 
 * **Writes are compare-and-set** when a revision is given. Of all writers that expect the same revision, one succeeds
   and the others get `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
-* **Reads see every acknowledged write**, except for a few seconds in which a replaced leader does not know it yet. Base
-  decisions on a write with a revision, never on a read alone.
+* **Reads see every acknowledged write**, except for up to 20 s in which a deposed leader still answers. Base decisions
+  on a write with a revision, or on ``Bucket.get(key, confirmed=True)``.
+* **A write that raises `StorageFailed`** may still be stored, but is never sent again after the call has ended.
 * **A commit** is stored completely or not at all.
-* **A watch** returns each change once, in revision order, and can resume from any revision.
+* **A watch** returns each change once, in revision order, and can resume from any revision. After the broker was
+  restored from a backup, a watch returns the current values again, with lower revisions.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ from ..agents._supervision import Supervision
 from ..errors import Closed
 from ..runtime._node import Node
 from ..transports._interface import ConsumerSpec, Headers, Job, Receiver, StoredMessage
+from ..transports._stream_specs import STORAGE_S
 from ..transports.memory._consumer import PullSubscription
 from ..transports.memory._ordered_consumer import MemoryOrderedConsumer
 from ..transports.memory._subscription_trie import MemorySubscription
@@ -69,7 +70,7 @@ class SimulatedTransport(MemoryTransport):
         return super().subscribe(subject, receive, queue)
 
     async def consume(
-        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = STORAGE_S
     ) -> PullSubscription:
         return await super().consume(spec, lambda job: self._process.run(receiver, job), timeout_s=timeout_s)
 
@@ -80,7 +81,7 @@ class SimulatedTransport(MemoryTransport):
         receiver: Callable[[StoredMessage], None],
         *,
         after: int | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> MemoryOrderedConsumer:
         def receive(message: StoredMessage) -> None:
             self._process.run(receiver, message)

@@ -248,6 +248,32 @@ class Simulation:
         self._members.check(members)
         self._broker.link(*members, delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
 
+    def storage_faults(
+        self,
+        *,
+        late_write: float = 0.0,
+        undecided: float = 0.0,
+        stale_read: float = 0.0,
+        delay_s: tuple[float, float] = (1.0, 45.0),
+    ) -> None:
+        """Make streams and buckets fail as they do in a cluster around an election.
+
+        A call replaces the earlier settings, so a call without arguments ends the faults.
+
+        Args:
+            late_write: The probability that a write is stored only after a delay, so that its caller may time out.
+                Until then, other writes to the same key wait.
+            undecided: The probability that a write finds its key blocked for a delay, by a write that is never stored.
+                nats-server reports this with the code 10164.
+            stale_read: The probability that a read of a key returns the state of up to 16 s earlier, as a deposed
+                leader does. A read with ``confirmed=True`` is never stale.
+            delay_s: The minimum and maximum of those delays in seconds, drawn for each fault.
+
+        Raises:
+            ConfigurationError: A delay or probability is invalid.
+        """
+        self._broker.storage_faults(late_write=late_write, undecided=undecided, stale_read=stale_read, delay_s=delay_s)
+
     def partition(self, *groups: Collection[str]) -> None:
         """Cut the network between groups of members, without notifying them. This replaces any earlier partition.
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from ._interface import Transport
-from ._stream_specs import StreamState
+from ._stream_specs import STORAGE_S, UPLINK_S, StreamState
 
 EXPECTED_STREAM = "Nats-Expected-Stream"
 NO_STREAM = "agentbus.probe"
@@ -89,3 +89,8 @@ class DomainTransport(Protocol):
 def uplink_hint(transport: Transport) -> str:
     """Return `DomainTransport.uplink_hint` for any transport."""
     return getattr(transport, "uplink_hint", "")
+
+
+def storage_timeout_s(transport: Transport, timeout_s: float = STORAGE_S) -> float:
+    """Return `timeout_s`, but shorten the default if the streams are behind an uplink or JetStream is disabled."""
+    return UPLINK_S if timeout_s is STORAGE_S and uplink_hint(transport) else timeout_s

@@ -17,8 +17,10 @@ about frames, messages or agents. `agentbus.testing.check_transport` tests an im
   write is stored and the others raise `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
 * **A batch** (`store_all`) is stored atomically, with consecutive sequence numbers.
 * **Reads** (`last`, `after`, `subjects`) go to the stream's leader, and see every write that was acknowledged before
-  the read started. A decision based on a read is safe only with compare-and-set.
-* **A follower** (`follow`) receives every retained message once and in order, even across reconnects.
+  the read started. In a cluster, a deposed leader can still answer with older messages, so a decision based on a read
+  is safe only with compare-and-set or with `ConfirmedReading`.
+* **A follower** (`follow`) receives every retained message once and in order, even across reconnects. After the broker
+  was restored from a backup, sequence numbers start again from a lower number.
 * **Every wait has a deadline.**
 """
 
@@ -32,6 +34,7 @@ from ..errors import AgentBusError, Unauthorized
 from ..limits import Watcher
 from ._stream_specs import (
     MAX_BATCH,
+    STORAGE_S,
     ConsumerSpec,
     Headers,
     Position,
@@ -296,7 +299,7 @@ class Transport(Protocol):
         """
         ...
 
-    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
+    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = STORAGE_S) -> None:
         """Create the stream, or update its limits if they differ. Raises `StorageFailed` or `NotConnected`."""
         ...
 
@@ -310,7 +313,7 @@ class Transport(Protocol):
         expected: int | None = None,
         among: str = "",
         ttl_s: float | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Stored:
         """Publish to a stream, and wait for the stream's acknowledgement.
 
@@ -326,7 +329,7 @@ class Transport(Protocol):
             among: A subject pattern. If it is given, `expected` is compared with the newest message that matches the
                 pattern. Concurrent writes then conflict even if they go to different subjects within the pattern.
             ttl_s: The time to live in whole seconds, at least 1. It requires `StreamSpec.message_ttl`.
-            timeout_s: The timeout in seconds. Replacing a stream's lost leader takes up to 10 s.
+            timeout_s: The timeout in seconds. The default outlasts two elections of a stream's leader.
 
         Raises:
             Conflict: The last sequence number is not `expected`. Nothing was stored.
@@ -338,7 +341,7 @@ class Transport(Protocol):
         ...
 
     async def store_all(
-        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
+        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = STORAGE_S
     ) -> tuple[Stored, ...]:
         """Store several messages atomically in one stream.
 
@@ -362,7 +365,7 @@ class Transport(Protocol):
         """
         ...
 
-    async def last(self, stream: str, subject: str, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def last(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """Return the newest message that matches the pattern `subject`, or None. Retries until the timeout.
 
         Like `after`, `subjects` and `purge`, this raises `StorageFailed` if the stream does not exist or does not
@@ -370,15 +373,17 @@ class Transport(Protocol):
         """
         ...
 
-    async def after(self, stream: str, subject: str, sequence: int, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def after(
+        self, stream: str, subject: str, sequence: int, *, timeout_s: float = STORAGE_S
+    ) -> StoredMessage | None:
         """Return the oldest message after `sequence` that matches the pattern `subject`, or None."""
         ...
 
-    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = 5.0) -> Mapping[str, int]:
+    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = STORAGE_S) -> Mapping[str, int]:
         """Return the number of retained messages for each subject that matches the pattern, sorted by subject."""
         ...
 
-    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
+    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = STORAGE_S) -> int:
         """Delete the messages that match the pattern `subject`, and return their number.
 
         If `before` is given, only messages with a lower sequence number are deleted. When `store` later checks its
@@ -394,7 +399,7 @@ class Transport(Protocol):
         receiver: Callable[[StoredMessage], None],
         *,
         after: int | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Consumption:
         """Call `receiver` with the stored messages of a stream, and then with each new message.
 
@@ -416,7 +421,7 @@ class Transport(Protocol):
         ...
 
     async def consume(
-        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = STORAGE_S
     ) -> Consumption:
         """Start receiving messages from the consumer that `spec` describes. `receiver` gets a `Job` for each message.
 
@@ -547,6 +552,23 @@ class RestrictedTransport(Protocol):
     """A transport that may lack the permission to create, change and purge streams. Other transports always have it."""
 
     makes_streams: bool
+
+
+@runtime_checkable
+class ConfirmedReading(Protocol):
+    """An optional interface of transports that can rule out an answer from a deposed leader."""
+
+    async def last_confirmed(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
+        """Like `Transport.last`, but raise `StorageFailed` unless a majority of the stream's servers confirms it."""
+        ...
+
+
+async def last_confirmed(
+    transport: Transport, stream: str, subject: str, *, timeout_s: float = STORAGE_S
+) -> StoredMessage | None:
+    """Read a message on which agentbus acts. A custom transport without `ConfirmedReading` must have no stale reads."""
+    read = getattr(transport, "last_confirmed", transport.last)
+    return await read(stream, subject, timeout_s=timeout_s)
 
 
 @runtime_checkable

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from .._subjects import check_subject
 from .._validation import check_duration
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, StorageFailed
 
 MESSAGE_ID = "Nats-Msg-Id"
 EXPECTED = "Nats-Expected-Last-Subject-Sequence"
@@ -24,6 +24,10 @@ MAX_BATCH = 1000
 """The maximum number of messages in a batch. This is the limit of nats-server."""
 _UNLIMITED = {"max_bytes": -1, "max_age_s": 0.0, "max_messages": -1, "per_subject": -1}
 _LIMITS = ("max_bytes", "max_age_s", "max_messages", "duplicate_window_s", "replicas")
+
+
+class WriteRefused(StorageFailed):
+    """The broker has answered with an error, so the request had no effect. A plain `StorageFailed` leaves that open."""
 
 
 class _DefaultInt(int):
@@ -43,7 +47,14 @@ def default(value: Number) -> Number:
 
 
 ONE = default(1)
-"""The default number of replicas and revisions."""
+"""The default number of revisions."""
+REPLICAS = default(3)
+"""The default number of replicas. A new stream gets fewer if the broker has too few servers or too little room."""
+STORAGE_S = default(30.0)
+"""The default timeout of a call to storage, in seconds. An election takes up to 10 s, and the majority of a cluster
+pauses for another election when a partition ends."""
+UPLINK_S = 5.0
+"""The timeout that replaces `STORAGE_S` for storage behind an uplink, which may be down for days."""
 UNLIMITED = default(-1)
 FOREVER = default(0.0)
 
@@ -60,7 +71,8 @@ class StreamLimits:
         max_age_s: The retention time in seconds, or 0 for no limit. The default is seven days.
         max_messages: The number of messages, or -1 for no limit.
         duplicate_window_s: The number of seconds for which message ids are deduplicated, at least 0.1.
-        replicas: The number of replicas in a cluster, from 1 to 5.
+        replicas: The number of replicas in a cluster, from 1 to 5. By default, a new stream gets three, or as many as
+            the servers can hold.
         shrink: Whether the limits of an existing stream may be lowered, which can delete messages or replicas. By
             default, they are only raised.
     """
@@ -69,7 +81,7 @@ class StreamLimits:
     max_age_s: float = default(7 * 86400.0)
     max_messages: int = UNLIMITED
     duplicate_window_s: float = default(120.0)
-    replicas: int = ONE
+    replicas: int = REPLICAS
     shrink: bool = False
 
 
@@ -272,6 +284,7 @@ class StoredMessage:
         headers: The headers that were passed to `store`, or None.
         sequence: The sequence number in the stream, starting at 1.
         time_s: The Unix time at which the broker stored the message. Use it for display, not for decisions.
+        message_id: The id that was passed to `store`, or an empty string.
     """
 
     subject: str
@@ -279,6 +292,7 @@ class StoredMessage:
     headers: Headers | None
     sequence: int
     time_s: float
+    message_id: str = field(default="", compare=False)
 
 
 def stamped(

@@ -144,7 +144,7 @@ def test_what_became_of_a_save_that_was_not_answered_is_found_out(play_in_memory
         bucket.done = done
         with pytest.raises(StorageFailed):
             await mine.save("a", b"2")
-        assert await mine.save("a", b"3") == (3 if done else 2)
+        assert await mine.save("a", b"3") == 3, "the second save is finished first"
         bucket.done = done
         with pytest.raises(StorageFailed):
             await mine.save("a", b"4")

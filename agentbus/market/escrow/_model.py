@@ -15,7 +15,7 @@ from math import isfinite
 from ..._validation import is_time, real, settle_numbers, settle_whole, shown
 from ...errors import ConfigurationError
 from ...storage.leases._model import LeaseConfig
-from ...transports._stream_specs import MAX_BATCH, ONE, default
+from ...transports._stream_specs import MAX_BATCH, REPLICAS, default
 from .._model import Reason, Refusal, wrong_amount
 
 ROOM = "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change --room LEDGER=SIZE"
@@ -55,7 +55,7 @@ class EscrowConfig:
     waiting: int = 10_000
     remember: int = 50_000
     commit_s: float = 5.0
-    replicas: int = ONE
+    replicas: int = REPLICAS
     max_bytes: int = default(256 << 20)
     leases: LeaseConfig = field(default_factory=lambda: LeaseConfig(poll_s=0.25))
 

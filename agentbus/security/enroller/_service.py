@@ -111,7 +111,9 @@ class Enroller(Agent):
         self._desk = EnrolmentDecider(
             policy, renewal, lambda role: signing_key(self._folder, role), terms=terms, valid_s=valid_s
         )
-        self._publisher = VoterSetPublisher(self._state.public.realm, lambda signed: self._set(signed) is not None)
+        self._publisher = VoterSetPublisher(
+            self._state.public.realm, lambda signed: self._set(signed) is not None, self._number_of
+        )
         self._seen: list[tuple[int, int]] | None = None
         self._due: float | None = None
         self._newest = b""
@@ -236,7 +238,7 @@ class Enroller(Agent):
             self._told = True
 
     def _limits(self) -> StreamLimits:
-        return self._given_limits or StreamLimits(replicas=3 if self._state.servers >= 3 else 1)
+        return self._given_limits or (StreamLimits(replicas=3) if self._state.servers >= 3 else StreamLimits())
 
     async def _go_on(self, ctx: Context) -> None:
         """Continue from the realm's newest set, which is newer than the registry file if that file is an old copy.
@@ -310,6 +312,10 @@ class Enroller(Agent):
             return Electorate(public.realm, lambda: public.keys_of(ROLE), signed).epoch if signed else None
         except Unauthorized:
             return None
+
+    def _number_of(self, signed: bytes) -> int:
+        found = self._set(signed)
+        return 0 if found is None else found.number
 
     def _stamps(self) -> list[tuple[int, int]]:
         return [_stamp(self._folder / name) for name in (BOOKS, REALM, ACCOUNT_JWT)]

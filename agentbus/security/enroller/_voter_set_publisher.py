@@ -1,7 +1,11 @@
 """Publish the realm's voter sets to a stream that holds only the newest set.
 
 A set is stored by compare-and-set against the last set that this enroller stored or saw, and nobody receives a set
-before it is stored. An enroller that finds another enroller's set has been replaced, and stops issuing sets.
+before it is stored. An enroller that finds another enroller's set has been replaced, and stops issuing sets. A set
+with a lower number than its own comes from a backup from which the broker was restored, and is overwritten.
+
+A set's id is its hash, and a set that was not acknowledged is replaced by the next one. The enroller therefore
+recognizes its own late writes by their content, which a confirmed read returns.
 
 Data without an enroller's signature is overwritten. A client can cause such data to be stored by using the stream's
 subject as the reply subject of a JetStream request.
@@ -16,6 +20,7 @@ from hashlib import sha256
 
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Conflict
+from ...transports._interface import last_confirmed
 from ..electorate._model import EpochSet, Member
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 
@@ -31,14 +36,18 @@ class VoterSetPublisher:
     Args:
         realm: The realm's name.
         genuine: Returns whether an enroller of the realm has signed a set.
+        number_of: Returns the serial number of a genuine set.
 
     Attributes:
         published: The newest set that is stored.
         issues: Whether this enroller may issue sets: it has seen the realm's newest, and nobody has replaced it.
     """
 
-    def __init__(self, realm: str, genuine: Callable[[bytes], bool]) -> None:
+    def __init__(
+        self, realm: str, genuine: Callable[[bytes], bool], number_of: Callable[[bytes], int] = lambda _: 0
+    ) -> None:
         self._genuine = genuine
+        self._number_of = number_of
         self.published = b""
         self.issues = False
         self._stream, self._subject = epochs_stream(realm), epochs_subject(realm)
@@ -54,7 +63,7 @@ class VoterSetPublisher:
         """
         if self._replaced:
             return None
-        found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
+        found = await last_confirmed(ctx.transport, self._stream, self._subject, timeout_s=STORE_S)
         self._sequence, self.published = (found.sequence, found.body) if found is not None else (0, b"")
         return self.published
 
@@ -80,13 +89,14 @@ class VoterSetPublisher:
                 self._tried.clear()
 
     async def repair(self, ctx: Context) -> None:
-        """Stores the newest set again if something without an enroller's signature has replaced it."""
+        """Store the newest set again if a restore, or data without an enroller's signature, has replaced it."""
         async with self._lock:
             if not self.issues or not self.published:
                 return
             with suppress(AgentBusError):  # The next call tries again.
                 found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
-                if found is not None and self._genuine(found.body):
+                genuine = found is not None and self._genuine(found.body)
+                if found is not None and genuine and not self._is_older(found.body):
                     return
                 expected = found.sequence if found is not None else 0
                 name = f"{sha256(self.published).hexdigest()}:{expected}"
@@ -94,12 +104,13 @@ class VoterSetPublisher:
                     self._subject, self.published, message_id=name, expected=expected, timeout_s=STORE_S
                 )
                 self._sequence = stored.sequence
-                ctx.log.error("the stored voter set had no enroller's signature: it was replaced")
+                if not genuine and not stored.duplicate:
+                    ctx.log.error("the stored voter set had no enroller's signature: it was replaced")
 
     async def _other(self, ctx: Context) -> None:
         """Handle a conflict. The stored set may be our own, with a lost acknowledgement, or another enroller's."""
         try:
-            found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
+            found = await last_confirmed(ctx.transport, self._stream, self._subject, timeout_s=STORE_S)
         except AgentBusError:
             return
         if found is not None and sha256(found.body).hexdigest() in self._tried:
@@ -109,8 +120,14 @@ class VoterSetPublisher:
             self._sequence = found.sequence if found is not None else 0
             ctx.log.error("the stored voter set has no enroller's signature: it will be replaced")
             return
+        if found.body == self.published or self._is_older(found.body):
+            self._sequence = found.sequence
+            return
         self.issues, self._replaced = False, True
         ctx.log.error("another enroller issues this realm's voter sets; this enroller has stopped issuing them")
+
+    def _is_older(self, signed: bytes) -> bool:
+        return signed != self.published and self._number_of(signed) < self._number_of(self.published)
 
 
 def with_seats(members: Iterable[Member], newest: EpochSet, now_s: float, valid_s: float) -> tuple[Member, ...]:

@@ -5,18 +5,25 @@ newest checkpoint.
 
 Invariants: a checkpoint is one atomic commit. The slot to be written must be unchanged since this writer last read it.
 Of two writers of one name, the one that did not load last therefore gets `Conflict` on every save until it loads again.
+A save whose outcome is unknown is finished before the next one. If the broker is restored from a backup, a writer that
+finds only its own and older checkpoints goes on, but a writer that has had a `Conflict` stays fenced.
 
 Reference: two-slot checkpoints as in J. Gray and A. Reuter, "Transaction Processing" (1993), 11.4 (ping-pong).
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
+from math import inf
 
 from ..._subjects import check_name
-from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed
+from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge
 from ...transports._interface import MAX_BATCH
+from .._pending_write import OutcomeUnknown, PendingWrite, Version
+from .._store_access import backend_of
 from .._store_interface import Delete, Put, Store
 from ._codec import Head, joined, read_head, split
 
@@ -34,14 +41,38 @@ class Checkpoint:
     state: bytes
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class _Slot:
-    """The contents of one slot when it was last read. `unsure`: the head of a save with an unknown outcome."""
+    """The contents of one slot when it was last read or written."""
 
     revision: int = 0
     number: int = 0
     chunks: int = 0
-    unsure: bytes | None = None
+
+
+@dataclass(slots=True)
+class _Writer:
+    """The state of the saves of one name since its last load.
+
+    Attributes:
+        prefix: The start of the ids of this writer's saves.
+        loaded_revision, loaded_s: The revision and the broker's time of the newest write that the load has found.
+        pending: The last save while its outcome is unknown, with the contents that it gives to its slot.
+        fenced: Whether another writer has taken the name.
+    """
+
+    slots: list[_Slot]
+    prefix: str
+    loaded_revision: int
+    loaded_s: float
+    pending: tuple[PendingWrite, _Slot] | None = None
+    fenced: bool = False
+    saving: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def follows(self, head: Version) -> bool:
+        """Return whether this writer or a predecessor has written a head. A restore makes revisions alone ambiguous."""
+        own = head.write_id is not None and head.write_id.startswith(self.prefix)
+        return own or (head.entry.revision <= self.loaded_revision and head.time_s <= self.loaded_s)
 
 
 class Checkpoints:
@@ -79,7 +110,8 @@ class Checkpoints:
         self._max_bytes = max_bytes
         self._upgrade = upgrade
         self._downgrade = downgrade
-        self._slots: dict[str, list[_Slot]] = {}
+        self._backend = backend_of(store)
+        self._writers: dict[str, _Writer] = {}
 
     async def save(self, name: str, state: bytes) -> int:
         """Save a state, and return the number of the checkpoint.
@@ -87,34 +119,24 @@ class Checkpoints:
         Raises:
             Conflict: Another writer came first. Call `load` before saving again.
             PayloadTooLarge: The state exceeds `max_bytes` or the size of one commit.
-            StorageFailed: The write was not acknowledged in time. The next `save` finds out whether it was stored.
+            StorageFailed: The write was not acknowledged in time. The next `save` finishes it first.
         """
-        slots = self._slots.get(name)
-        if slots is None:
-            slots, _ = await self._look(name)
-        # An earlier save may have been stored without an answer. Its number must not be used again.
-        for index, slot in enumerate(slots):
-            await self._make_sure(name, index, slot)
-        number = max(slot.number for slot in slots) + 1
-        index = number % self._keep
-        slot, key = slots[index], f"{name}.{index}"
-        head, chunks = split(state, number=number, version=self._version, room=self._store.max_value)
-        changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
-        changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
-        changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
-        if len(state) > self._max_bytes or len(changes) > MAX_BATCH:
-            raise PayloadTooLarge(
-                f"checkpoint {name!r} is too large, at {len(state)} bytes. Raise max_bytes, or keep less state"
-            )
-        try:
-            revision = await self._written(changes)
-        except Conflict:
-            raise
-        except StorageFailed:
-            slot.unsure = head
-            raise
-        slots[index] = _Slot(revision, number, len(chunks))
-        return number
+        writer = self._writers.get(name)
+        if writer is None:
+            found = self._new_writer(await self._heads(name, confirmed=True))
+            writer = self._writers.setdefault(name, found)
+        async with writer.saving:
+            while not writer.fenced:
+                with suppress(Conflict, OutcomeUnknown):
+                    if writer.pending is not None:
+                        await self._send(writer)
+                    writer.pending = self._prepare(name, writer, state)
+                    return await self._send(writer)
+                heads = await self._heads(name, confirmed=True)
+                slots = [_slot(head) for head in heads]
+                writer.fenced = slots == writer.slots or not all(writer.follows(head) for head in heads if head)
+                writer.slots = slots
+        raise Conflict(f"checkpoint {name!r} was saved by another process first. Load it before you save again.")
 
     async def load(self, name: str) -> Checkpoint | None:
         """Return the newest intact checkpoint that has this version or can be converted to it.
@@ -124,16 +146,7 @@ class Checkpoints:
         Raises:
             CheckpointInvalid: Checkpoints exist, but none is usable. `reasons` explains why, newest first.
         """
-        slots, heads = await self._look(name)
-        reasons: list[str] = []
-        for index in sorted(heads, key=lambda index: slots[index].number, reverse=True):
-            try:
-                return await self._read(name, index, heads[index])
-            except CheckpointInvalid as error:
-                reasons.append(str(error))
-        if reasons:
-            raise CheckpointInvalid(f"no checkpoint of {name!r} can be used: {'; '.join(reasons)}", reasons=reasons)
-        return None
+        return await self._load(name, confirmed=True)
 
     async def claim(self, name: str) -> Checkpoint | None:
         """Load a checkpoint and save it again, so that every other writer of this name gets `Conflict`.
@@ -142,7 +155,11 @@ class Checkpoints:
         If another writer saves first, this method tries again, and raises `Conflict` only after five attempts.
         """
         for attempt in range(1, CLAIMS + 1):
-            found = await self.load(name)
+            found = None
+            if attempt == 1:  # the save fails if the read was stale, so only a missing checkpoint needs confirmation
+                with suppress(CheckpointInvalid):
+                    found = await self._load(name, confirmed=False)
+            found = found or await self.load(name)
             if found is None:
                 return None
             try:
@@ -154,7 +171,7 @@ class Checkpoints:
 
     async def forget(self, name: str) -> None:
         """Delete all checkpoints of a name. Raises `Conflict` as `save` does."""
-        slots, _ = await self._look(name)
+        slots = [_slot(head) for head in await self._heads(name, confirmed=True)]
         changes: list[Put | Delete] = []
         for index, slot in enumerate(slots):
             if slot.revision:
@@ -162,39 +179,58 @@ class Checkpoints:
                 changes += [Delete(f"{name}.{index}.{at}") for at in range(slot.chunks)]
         for at in range(0, len(changes), MAX_BATCH):
             await self._store.commit(changes[at : at + MAX_BATCH])
-        self._slots.pop(name, None)
+        self._writers.pop(name, None)
 
-    async def _written(self, changes: list[Put | Delete]) -> int:
-        if len(changes) == 1 and isinstance(put := changes[0], Put) and put.expected is not None:
-            return await self._store.update(put.key, put.value, put.expected)
-        return (await self._store.commit(changes))[-1]
+    def _prepare(self, name: str, writer: _Writer, state: bytes) -> tuple[PendingWrite, _Slot]:
+        number = max(slot.number for slot in writer.slots) + 1
+        index = number % self._keep
+        slot, key = writer.slots[index], f"{name}.{index}"
+        head, chunks = split(state, number=number, version=self._version, room=self._store.max_value)
+        changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
+        changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
+        changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
+        if len(state) > self._max_bytes or len(changes) > MAX_BATCH:
+            raise PayloadTooLarge(
+                f"checkpoint {name!r} is too large, at {len(state)} bytes. Raise max_bytes, or keep less state"
+            )
+        return PendingWrite(self._backend, changes, prefix=writer.prefix), _Slot(0, number, len(chunks))
 
-    async def _look(self, name: str) -> tuple[list[_Slot], dict[int, bytes]]:
-        """The contents of the slots, and the bytes of the existing heads."""
+    async def _send(self, writer: _Writer) -> int:
+        """Send the pending save, and return its number. The save stays pending while its outcome is unknown."""
+        assert writer.pending is not None
+        write, slot = writer.pending
+        try:
+            revisions = await write.send()
+        finally:
+            if not write.undecided:
+                writer.pending = None
+        writer.slots[slot.number % self._keep] = _Slot(revisions[-1], slot.number, slot.chunks)
+        return slot.number
+
+    async def _heads(self, name: str, *, confirmed: bool) -> list[Version | None]:
+        """Return the last write to the head of each slot."""
         check_name(name, "checkpoint")
-        slots: list[_Slot] = []
-        heads: dict[int, bytes] = {}
-        for index in range(self._keep):
-            entry = await self._store.get(f"{name}.{index}")
-            if entry is None:
-                slots.append(_Slot(await self._store.revision(f"{name}.{index}")))
-                continue
-            heads[index] = entry.value
-            slots.append(_slot(entry.revision, entry.value))
-        self._slots[name] = slots
-        return slots, heads
+        reads = (self._backend.latest(f"{name}.{index}", confirmed=confirmed) for index in range(self._keep))
+        return await asyncio.gather(*reads)
 
-    async def _make_sure(self, name: str, index: int, slot: _Slot) -> None:
-        """Find out whether a failed save was stored after all. Raises `Conflict` if another save was stored."""
-        if slot.unsure is None:
-            return
-        entry = await self._store.get(f"{name}.{index}")
-        if entry is not None and entry.value == slot.unsure:
-            found = _slot(entry.revision, entry.value)
-            slot.revision, slot.number, slot.chunks = found.revision, found.number, found.chunks
-        elif (entry.revision if entry is not None else slot.revision) != slot.revision:
-            raise Conflict(f"checkpoint {name!r}: another process saved it first. Load it before saving again")
-        slot.unsure = None
+    def _new_writer(self, heads: list[Version | None]) -> _Writer:
+        revision = max((head.entry.revision for head in heads if head), default=0)
+        time_s = max((head.time_s for head in heads if head), default=-inf)
+        return _Writer([_slot(head) for head in heads], f"{self._backend.new_id()}-", revision, time_s)
+
+    async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
+        heads = await self._heads(name, confirmed=confirmed)
+        writer = self._writers[name] = self._new_writer(heads)
+        values = {index: head.entry.value for index, head in enumerate(heads) if head and not head.entry.deleted}
+        reasons: list[str] = []
+        for index in sorted(values, key=lambda index: writer.slots[index].number, reverse=True):
+            try:
+                return await self._read(name, index, values[index])
+            except CheckpointInvalid as error:
+                reasons.append(str(error))
+        if reasons:
+            raise CheckpointInvalid(f"no checkpoint of {name!r} can be used: {'; '.join(reasons)}", reasons=reasons)
+        return None
 
     async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:
         what = f"checkpoint {name!r} in slot {index}"
@@ -207,20 +243,26 @@ class Checkpoints:
                 f"{what}: it is of version {head.version}, this program reads {self._version}. Convert it with "
                 f"Checkpoints({argument}=...), or delete it with Checkpoints.forget({name!r})"
             )
-        state: bytes | None = joined(head, await self._chunks(f"{name}.{index}", head), what)
+        state: bytes | None
+        try:
+            state = joined(head, await self._chunks(f"{name}.{index}", head, confirmed=False), what)
+        except CheckpointInvalid:  # a stale chunk must not make an older checkpoint the newest
+            state = joined(head, await self._chunks(f"{name}.{index}", head, confirmed=True), what)
         if head.version != self._version and convert is not None:
             state = convert(state, head.version)
         return None if state is None else Checkpoint(name=name, number=head.number, state=state)
 
-    async def _chunks(self, key: str, head: Head) -> list[bytes | None]:
-        entries = [await self._store.get(f"{key}.{at}") for at in range(head.chunks)]
-        return [None if entry is None else entry.value for entry in entries]
+    async def _chunks(self, key: str, head: Head, *, confirmed: bool) -> list[bytes | None]:
+        found = [await self._backend.latest(f"{key}.{at}", confirmed=confirmed) for at in range(head.chunks)]
+        return [None if chunk is None or chunk.entry.deleted else chunk.entry.value for chunk in found]
 
 
-def _slot(revision: int, value: bytes) -> _Slot:
-    """The contents of a slot. One that can't be read counts as empty, and is overwritten."""
+def _slot(found: Version | None) -> _Slot:
+    """Return the contents of a slot. A slot that cannot be read counts as empty, and is overwritten."""
+    if found is None:
+        return _Slot()
     try:
-        head = read_head(value, "")
+        head = read_head(found.entry.value, "")
     except CheckpointInvalid:
-        return _Slot(revision)
-    return _Slot(revision, head.number, head.chunks)
+        return _Slot(found.entry.revision)
+    return _Slot(found.entry.revision, head.number, head.chunks)

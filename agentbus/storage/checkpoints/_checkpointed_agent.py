@@ -17,7 +17,7 @@ from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...messaging._site_placement import site_of
-from ...transports._stream_specs import ONE, default
+from ...transports._stream_specs import REPLICAS, default
 from .._key_value_bucket import Bucket
 from ._checkpoint_store import Checkpoints
 
@@ -50,7 +50,7 @@ class CheckpointedAgent(Agent):
         checkpoint_every_s: Seconds between saves, at least 1. An unchanged state is not saved again.
         checkpoint_version: The version of the state format. When the format changes, increase this number and implement
             `upgrade_checkpoint`.
-        checkpoint_replicas: The number of copies of the bucket in a cluster.
+        checkpoint_replicas: The number of copies of the bucket in a cluster. By default, a new bucket gets up to three.
         checkpoint_bucket_bytes: The size of the bucket. It needs room for two copies of each agent's largest state.
     """
 
@@ -58,12 +58,13 @@ class CheckpointedAgent(Agent):
     checkpoint_bucket: ClassVar[str] = "checkpoints"
     checkpoint_every_s: ClassVar[float] = 5.0
     checkpoint_version: ClassVar[int] = 1
-    checkpoint_replicas: ClassVar[int] = ONE
+    checkpoint_replicas: ClassVar[int] = REPLICAS
     checkpoint_bucket_bytes: ClassVar[int] = default(256 << 20)
 
     __checkpoints: Checkpoints | None = None
     __saved: bytes | None = None
     __saved_at: float = 0.0
+    __reconnects: int = 0
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
@@ -117,7 +118,7 @@ class CheckpointedAgent(Agent):
             upgrade=self.upgrade_checkpoint,
             downgrade=self.downgrade_checkpoint,
         )
-        self.__saved_at = ctx.now()
+        self.__saved_at, self.__reconnects = ctx.now(), _reconnects(ctx)
         found = await self.__checkpoints.claim(ctx.me)
         if found is not None:
             self.restore(found.state)
@@ -142,7 +143,7 @@ class CheckpointedAgent(Agent):
         await self.save_checkpoint(ctx)
 
     async def save_checkpoint(self, ctx: Context) -> None:
-        """Save now if the state has changed since the last save.
+        """Save now if the state has changed since the last save, or if the node has reconnected since then.
 
         Raises:
             Conflict: An agent with this name that started later has saved.
@@ -150,7 +151,14 @@ class CheckpointedAgent(Agent):
         """
         taken = self.snapshot()
         state = taken if isinstance(taken, bytes) else taken.SerializeToString(deterministic=True)
-        if self.__checkpoints is not None and state != self.__saved:
+        reconnects = _reconnects(ctx)  # the broker may have been restored from a backup meanwhile
+        if self.__checkpoints is not None and (state != self.__saved or reconnects != self.__reconnects):
+            self.__saved = None  # a save that fails may still replace the saved state
             await self.__checkpoints.save(ctx.me, state)
-            self.__saved = state
+            self.__saved, self.__reconnects = state, reconnects
         self.__saved_at = ctx.now()
+
+
+def _reconnects(ctx: Context) -> int:
+    statistics = getattr(ctx.transport, "statistics", None)
+    return getattr(statistics(), "reconnects", 0) if statistics else 0

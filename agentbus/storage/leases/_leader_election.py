@@ -111,11 +111,11 @@ class LeaderElection:
         revision = None
         while not self._held.is_set():
             with suppress(StorageFailed, NotConnected):
-                entry = await self._bucket.get(self._key)
+                entry = await self._bucket.get(self._key, confirmed=revision is None)
                 if entry is not None:
                     holder = decode(entry.value).holder
                     # Only a living holder renews its lease.
-                    if revision not in (None, entry.revision) and holder != self._leases.me:
+                    if revision is not None and entry.revision > revision and holder != self._leases.me:
                         return holder
                     revision = entry.revision
             with suppress(TimeoutError):

@@ -10,6 +10,11 @@ Invariants:
 * A holder that cannot renew keeps the lease, because no other agent can write to the store either. It notices the loss
   of the lease when it reads another holder's record, or when a write is refused. Until then, other systems must refuse
   its writes by their token. `sure` reports whether another agent could have taken the lease.
+* Only an acknowledged write extends a lease, from the time at which the write was sent. A read may come from a deposed
+  leader, and proves nothing. For the same reason, an unanswered renewal is not repeated under its id, whose
+  acknowledgement would count from the first attempt. Each record names its holder and token, so the holder recognizes a
+  late write of its own.
+* A holder whose last write is missing from the store, which was restored from a backup, has lost the lease.
 * A lease is taken when it is free, when its holder has ended, or when its revision has not changed for `stale_s` (the
   larger of the holder's and the observer's setting). An outage of the store counts for at most `gap_s`.
 
@@ -18,6 +23,8 @@ Kubernetes' leader election.
 """
 
 from __future__ import annotations
+
+from math import inf
 
 from ._model import (
     Acquired,
@@ -78,14 +85,15 @@ class LeaseMachine:
         self._unchanged_s = 0.0
         self._looked_s: float | None = None
         self._takeable_s: float | None = None  # since when the lease has been available
-        self._confirmed_s = now
+        self._asked_s = now
+        self._confirmed_s = now  # when the last acknowledged write was sent
 
     def next_deadline(self) -> float | None:
         """Return when the next `Tick` is due, or None while an operation is pending or the lease is not wanted."""
         return None if self._asked is not None else self._due_s
 
     def sure(self, now: float) -> bool:
-        """Return whether the lease is held, and the store confirmed this less than `stale_s` ago.
+        """Return whether the lease is held, and its last acknowledged write was sent less than `stale_s` ago.
 
         If so, no other agent can have found the lease stale. However, another agent may still have taken the lease over
         if it considers the holder dead (see `Judge`).
@@ -135,15 +143,17 @@ class LeaseMachine:
             self._due_s = None
             return []
         if self.token is None:
-            return [self._ask(Read())]
+            return [self._ask(Read(), now)]
         if self._doubt:
-            return [self._ask(Read())]
+            return [self._ask(Read(), now)]
         if not self.wanted:
-            return [self._ask(Erase(expected=self.revision))]
-        return [self._ask(Write(record=self._record(self.token), expected=self.revision))]
+            return [self._ask(Erase(expected=self.revision), now)]
+        return [self._ask(Write(record=self._record(self.token), expected=self.revision), now)]
 
-    def _ask(self, effect: Effect) -> Effect:
-        self._asked = effect
+    def _ask(self, effect: Effect, now: float) -> Effect:
+        self._asked, self._asked_s = effect, now
+        if isinstance(effect, Erase):  # the lease may be free from now on, even if no answer comes
+            self._confirmed_s = -inf
         return effect
 
     # -- answers of the store --------------------------------------------------------------------------------------
@@ -170,13 +180,12 @@ class LeaseMachine:
         return effects + self._act(now)
 
     def _done(self, asked: Effect | None, revision: int, now: float) -> list[Effect]:
-        self._confirmed_s = now
         if isinstance(asked, Erase):
             held, self.token, self.holder, self.revision = self.token, None, None, 0
             self._due_s = now if self.wanted else None
             self._forget()
             return [] if held is None else [Lost("given back")]
-        self.holder, self.revision = self.me, revision
+        self.holder, self.revision, self._confirmed_s = self.me, revision, self._asked_s
         self._due_s = now + self.config.renew_s if self.wanted else now
         if self.token is not None:
             return []
@@ -188,19 +197,22 @@ class LeaseMachine:
         mine = found.record is not None and found.record.holder == self.me
         # Step 1: a holder reads only after a write without a clear answer. Does it still hold the lease?
         if held is not None:
-            if found.record is not None and mine and found.record.token_at(found.revision) == held:
-                self.revision, self._confirmed_s = found.revision, now
+            same_term = found.record is not None and mine and found.record.token_at(found.revision) == held
+            if same_term and found.revision >= self.revision:
+                self.revision = found.revision
                 self._due_s = now  # renew or release at the revision just read
                 return []
             self.token = None
             self._note(found, now)
             self._due_s = now + self.config.poll_s if self.wanted else None
+            if same_term:
+                return [Lost("the store was restored to an earlier state")]
             return [Lost(f"{found.record.holder} has it" if found.record else "it is gone")]
         self._note(found, now)
         # Step 2: the lease is not wanted any more. Release it if an unacknowledged write acquired it.
         if not self.wanted:
             self._due_s = None
-            return [self._ask(Erase(expected=found.revision))] if mine else []
+            return [self._ask(Erase(expected=found.revision), now)] if mine else []
         # Step 3: take the lease, or poll again later.
         if not self._may_take(found, mine, now):
             waits_s = self.config.poll_s
@@ -208,7 +220,7 @@ class LeaseMachine:
                 waits_s = min(waits_s, max(LEAST_S, self._takeable_s + self._patience_s - now))
             self._due_s = now + waits_s
             return []
-        return [self._ask(Write(record=self._record(0), expected=found.revision))]
+        return [self._ask(Write(record=self._record(0), expected=found.revision), now)]
 
     def _record(self, token: int) -> LeaseRecord:
         return LeaseRecord(holder=self.me, token=token, stale_s=self.config.stale_s)

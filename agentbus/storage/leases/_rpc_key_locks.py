@@ -23,7 +23,7 @@ from uuid import UUID
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...messaging._site_placement import hub_of
-from ...transports._stream_specs import default
+from ...transports._stream_specs import STORAGE_S, default
 from .._key_value_bucket import Bucket
 from ._model import Holder, LeaseConfig
 from ._service import Lease, Leases
@@ -42,8 +42,8 @@ FIRST_POLL_S = 0.004
 """The first pause of a node that waits for a lock. The pauses double up to `CONFIG.poll_s`."""
 AT_ONCE = 32
 """The number of locks that a node tries for the first time at once. A burst of keys must not delay the renewals."""
-UNAVAILABLE_S = 15.0
-"""Seconds after which waiting requests are refused if the bucket does not answer. An election takes up to 10."""
+UNAVAILABLE_S = STORAGE_S
+"""Seconds after which waiting requests are refused if the bucket does not answer."""
 NO_UPLINK_S = 1.0
 """The same for a bucket behind an uplink. The error must come before the caller's deadline."""
 RELEASED_S = 2.0
@@ -197,8 +197,8 @@ class _ExpiringStore:
             cause = f": {self._error}" if self._error else ""
             raise StorageFailed(f"the bucket {BUCKET!r} has not worked for {UNAVAILABLE_S:g} s{cause}")
 
-    async def get(self, key: str) -> Entry | None:
-        entry = await self._bucket.get(key)
+    async def get(self, key: str, *, confirmed: bool = False) -> Entry | None:
+        entry = await self._bucket.get(key, confirmed=confirmed)
         self._free = 0 if entry is None or entry.value else entry.revision
         if entry is None or self._free:
             return None

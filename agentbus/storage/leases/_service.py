@@ -7,11 +7,12 @@ unavailable.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Protocol, Self
+from typing import Protocol, Self, TypeGuard
 
 from ..._subjects import worker_number
 from ..._validation import check_duration
@@ -60,6 +61,15 @@ class LeaseStore(Protocol):
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int: ...
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int: ...
     async def delete(self, key: str, *, revision: int | None = None) -> object: ...
+
+
+class _ConfirmingStore(LeaseStore, Protocol):
+    async def get(self, key: str, *, confirmed: bool = False) -> LeaseEntry | None: ...
+
+
+def _confirms(store: LeaseStore) -> TypeGuard[_ConfirmingStore]:
+    """Return whether a store offers confirmed reads, which a user's own store need not."""
+    return "confirmed" in inspect.signature(store.get).parameters
 
 
 Judge = Callable[[Holder], bool]
@@ -213,7 +223,8 @@ class Lease:
                     self.lost.set()
                     self._leases.was_lost(self, reason)
                 case _:
-                    answer = await self._leases.ask(self.key, effect)
+                    held_at = 0 if self.token is None else self._machine.revision
+                    answer = await self._leases.ask(self.key, effect, held_at)
                     effects += self._machine.handle(answer, loop.time())
 
 
@@ -321,18 +332,21 @@ class Leases:
         if self._on_lost is not None:
             self._on_lost(lease.key, reason)
 
-    async def ask(self, key: str, effect: Effect) -> Event:
-        """Perform one store operation that `LeaseMachine` has requested, with the timeout `LeaseConfig.ask_s`."""
+    async def ask(self, key: str, effect: Effect, held_at: int = 0) -> Event:
+        """Perform one store operation that `LeaseMachine` has requested, with the timeout `LeaseConfig.ask_s`.
+
+        `held_at` is the revision at which this agent holds the lease, or 0.
+        """
         self.unavailable = self.unavailable or not self._answered
-        event = await self._try(key, effect)
+        event = await self._try(key, effect, held_at)
         self._answered = True
         self.unavailable = isinstance(event, Unknown) and not self.full
         return event
 
-    async def _try(self, key: str, effect: Effect) -> Event:
+    async def _try(self, key: str, effect: Effect, held_at: int) -> Event:
         try:
             async with asyncio.timeout(self.config.ask_s):
-                answer = await self._ask(key, effect)
+                answer = await self._ask(key, effect, held_at)
             self.full = self.full and isinstance(effect, Read)
             return answer
         except Conflict:
@@ -345,10 +359,12 @@ class Leases:
         except (AgentBusError, TimeoutError):
             return Unknown()
 
-    async def _ask(self, key: str, effect: Effect) -> Event:
+    async def _ask(self, key: str, effect: Effect, held_at: int) -> Event:
         match effect:
             case Read():
                 entry = await self._store.get(key)
+                if (0 if entry is None else entry.revision) < held_at and _confirms(self._store):
+                    entry = await self._store.get(key, confirmed=True)  # a stale read must not end the lease
                 if entry is None:
                     return Found(record=None, revision=0)
                 record = decode(entry.value)

@@ -18,6 +18,7 @@ from .._interface import Receiver
 from ._connection import BROKER, MemoryConnection, Observer
 from ._faulty_network import LinkFaults
 from ._router import MessageRouter
+from ._storage_faults import StorageFaults
 from ._subscription_trie import MemorySubscription
 
 _named: WeakKeyDictionary[asyncio.AbstractEventLoop, dict[str, MemoryBroker]] = WeakKeyDictionary()
@@ -164,6 +165,19 @@ class MemoryBroker:
         faults = LinkFaults(delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
         self._network.weather.link(members, faults)
         self._network.tell("link", "-".join(members), why=repr(faults))
+
+    def storage_faults(
+        self,
+        *,
+        late_write: float = 0.0,
+        undecided: float = 0.0,
+        stale_read: float = 0.0,
+        delay_s: tuple[float, float] = (1.0, 45.0),
+    ) -> None:
+        """Make streams and buckets fail as they do in a cluster around an election. See `Simulation.storage_faults`."""
+        faults = StorageFaults(late_write=late_write, undecided=undecided, stale_read=stale_read, delay_s=delay_s)
+        self.exchange.set_storage_faults(faults)
+        self._network.tell("link", BROKER, why=repr(faults))
 
     def partition(self, *groups: Collection[str]) -> None:
         """Silently disconnect groups of members from one another. This replaces any earlier partition.

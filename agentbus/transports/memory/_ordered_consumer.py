@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from .._interface import StoredMessage
-from .._stream_specs import own_headers
+from .._stream_specs import MESSAGE_ID, own_headers
 from ._connection import MemoryConnection
 from ._stream import MemoryStream, StreamEntry
 
@@ -113,5 +113,6 @@ def message_of(entry: StreamEntry | None) -> StoredMessage | None:
             headers=own_headers(entry.headers),
             sequence=entry.sequence,
             time_s=entry.stored_at,
+            message_id=entry.headers.get(MESSAGE_ID, "") if entry.headers else "",
         )
     )

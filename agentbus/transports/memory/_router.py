@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from random import Random
@@ -33,11 +34,12 @@ from .._interface import (
     StreamSpec,
     StreamState,
 )
-from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL
+from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL, WriteRefused
 from ._connection import BROKER, MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
 from ._consumer import MemoryJob, PullSubscription, SettlementKind, UnsettledDelivery
 from ._faulty_network import FaultyNetwork, InFlightMessage
 from ._ordered_consumer import FollowerMessage, MemoryOrderedConsumer
+from ._storage_faults import STALE_S, FaultyStorage, StorageFaults
 from ._stream import AppendRequest
 from ._stream_registry import StreamRegistry
 from ._subscription_trie import MemorySubscription, SubjectRoute, SubscriptionTrie
@@ -68,6 +70,7 @@ class MessageRouter:
         self.network = FaultyNetwork(rng, max_waiting, observer)
         self._rng = rng
         self._storage = StreamRegistry()
+        self._faulty = FaultyStorage(rng, self._later)
         self._queue: list[Message] = []
         self._controls: list[Control] = []
         self._senders: list[MemoryConnection] = []
@@ -119,12 +122,22 @@ class MessageRouter:
         self._controls.clear()
         self.routes.clear()
 
+    def set_storage_faults(self, faults: StorageFaults) -> None:
+        """Replace the faults of all streams."""
+        self._faulty.faults = faults
+        for stream in self._storage.streams:
+            stream.past_s = STALE_S if faults.stale_read else 0.0
+
+    def _later(self, delay_s: float, at_broker: Callable[[], None]) -> None:
+        asyncio.get_running_loop().call_later(delay_s, at_broker, context=self._context)
+
     # Durable operations, which must be called through `control`.
 
     def ensure_stream(self, spec: StreamSpec) -> None:
         """Create or update a stream. Raises `StorageFailed`."""
         self._storage.ensure_stream(spec, _now())
         self.routes.set_streams(self._storage.streams)
+        self.set_storage_faults(self._faulty.faults)
         self.jobs_changed()
 
     def store(self, link: MemoryConnection, batch: Sequence[tuple[str, bytes, Headers]]) -> tuple[Stored, ...]:
@@ -138,18 +151,31 @@ class MessageRouter:
             return ()
         (stream, *others) = streams.values()
         if others or not all(route.streams for route in routes):
-            raise StorageFailed("all subjects of a batch must belong to one stream")
+            raise WriteRefused("all subjects of a batch must belong to one stream")
         if len(batch) > 1 and not stream.spec.batches:
-            raise StorageFailed(f"stream {stream.spec.name} does not accept batches. Create it with batches=True")
-        stored = stream.store([_append(*message) for message in batch], _now())
-        for (subject, body, headers), one, route in zip(batch, stored, routes, strict=True):
-            self.network.tell("store", link.name, stream.spec.name, subject, body, str(one.sequence))
-            self._spread((link, subject, body, "", headers), route)
-        self._jobs_due = True
-        return stored
+            raise WriteRefused(f"stream {stream.spec.name} does not accept batches. Create it with batches=True")
+        appends = [_append(*message) for message in batch]
 
-    def last(self, stream: str, subject: str) -> StoredMessage | None:
-        """See `Transport.last`."""
+        def commit() -> tuple[Stored, ...]:
+            stored = stream.store(appends, _now())
+            for (subject, body, headers), one in zip(batch, stored, strict=True):
+                self.network.tell("store", link.name, stream.spec.name, subject, body, str(one.sequence))
+                self._spread((link, subject, body, "", headers), self.routes.find(subject))
+            self._jobs_due = True
+            return stored
+
+        def commit_late() -> None:
+            with suppress(StorageFailed):  # the writer learns of a refusal when it repeats the write
+                commit()
+            self.jobs_changed()
+
+        self._faulty.admit(appends, commit_late)
+        return commit()
+
+    def last(self, stream: str, subject: str, *, confirmed: bool = False) -> StoredMessage | None:
+        """See `Transport.last`. A read that is not `confirmed` may be stale."""
+        if not confirmed and (staleness_s := self._faulty.staleness_s()):
+            return self._storage.last_at(stream, subject, _now() - staleness_s, _now())
         return self._storage.last(stream, subject, _now())
 
     def after(self, stream: str, subject: str, sequence: int) -> StoredMessage | None:

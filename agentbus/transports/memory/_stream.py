@@ -8,7 +8,7 @@ Reference: JetStream's limits policy, expected last subject sequence, and atomic
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
@@ -17,6 +17,7 @@ from itertools import islice, zip_longest
 from ..._subjects import ALL, check_subject, matches
 from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
+from .._stream_specs import WriteRefused
 
 ENTRY_BYTES = 16
 """The bytes of sequence number and time that a stored message counts in addition to its subject, headers and body."""
@@ -58,7 +59,11 @@ class AppendRequest:
 
 
 class MemoryStream:
-    """The messages of one stream."""
+    """The messages of one stream.
+
+    Attributes:
+        past_s: For how many seconds dropped messages are kept for `last_at`.
+    """
 
     def __init__(self, spec: StreamSpec) -> None:
         self.spec = _checked(spec)
@@ -68,6 +73,9 @@ class MemoryStream:
         self._bytes = 0
         self._ids: OrderedDict[str, tuple[int, float]] = OrderedDict()
         self._mortal: list[tuple[float, int]] = []
+        self.past_s = 0.0
+        self._past: deque[tuple[float, StreamEntry]] = deque()  # dropped messages, with the time of their removal
+        self._now = 0.0
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -118,6 +126,12 @@ class MemoryStream:
                     return entry
         return self.get(max((self.last_of(subject) for subject in self._matching(pattern)), default=0))
 
+    def last_at(self, pattern: str, time: float) -> StreamEntry | None:
+        """Return what `last` would have returned at an earlier time, at most `past_s` ago."""
+        entries = [entry for dropped_at, entry in self._past if dropped_at > time and matches(pattern, entry.subject)]
+        entries += [self._entries[sequence] for subject in self._matching(pattern) for sequence in self._of[subject]]
+        return max((entry for entry in entries if entry.stored_at <= time), key=lambda e: e.sequence, default=None)
+
     def after(self, pattern: str, sequence: int) -> StreamEntry | None:
         """Return the oldest message after `sequence` that matches the pattern."""
         return next(self.since((pattern,), sequence), None)
@@ -162,7 +176,9 @@ class MemoryStream:
 
     def prune(self, now: float) -> None:
         """Drop expired messages, and then the oldest messages until all limits are met."""
-        limits, entries = self.spec.limits, self._entries
+        limits, entries, self._now = self.spec.limits, self._entries, now
+        while self._past and self._past[0][0] < now - self.past_s:
+            self._past.popleft()
         while self._mortal and self._mortal[0][0] <= now:
             self._drop(heappop(self._mortal)[1])
         while entries:
@@ -184,9 +200,9 @@ class MemoryStream:
                     "you retry."
                 )
         if append.ttl_s is not None and not self.spec.message_ttl:
-            raise StorageFailed(f"stream {self.spec.name} has no message_ttl. Create it with message_ttl=True")
+            raise WriteRefused(f"stream {self.spec.name} has no message_ttl. Create it with message_ttl=True")
         if 0 < limits.max_bytes < append.size:
-            raise StorageFailed(f"{append.subject}: {append.size} bytes exceed max_bytes of stream {self.spec.name}")
+            raise WriteRefused(f"{append.subject}: {append.size} bytes exceed max_bytes of stream {self.spec.name}")
 
     def _make_room(self, appends: Sequence[AppendRequest]) -> None:
         """Raise `StorageFull` if the messages would exceed the limits of a stream with `refuse_when_full`."""
@@ -229,6 +245,8 @@ class MemoryStream:
         if entry is None:
             return
         self._bytes -= entry.size
+        if self.past_s:
+            self._past.append((self._now, entry))
         its = self._of[entry.subject]
         del its[sequence]
         if not its:

@@ -48,6 +48,10 @@ class StreamRegistry:
         """See `Transport.last`. Like the other reads, this raises `StorageFailed` if the stream does not exist."""
         return message_of(self._stream(stream, now).last(subject))
 
+    def last_at(self, stream: str, subject: str, time: float, now: float) -> StoredMessage | None:
+        """Return what `last` would have returned at an earlier time."""
+        return message_of(self._stream(stream, now).last_at(subject, time))
+
     def after(self, stream: str, subject: str, sequence: int, now: float) -> StoredMessage | None:
         """See `Transport.after`."""
         return message_of(self._stream(stream, now).after(subject, sequence))

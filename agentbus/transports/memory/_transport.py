@@ -27,11 +27,12 @@ from .._interface import (
     StreamState,
     Write,
 )
-from .._stream_specs import stamped, stamped_batch
+from .._stream_specs import STORAGE_S, WriteRefused, stamped, stamped_batch
 from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
 from ._consumer import PullSubscription
 from ._ordered_consumer import MemoryOrderedConsumer
+from ._storage_faults import Undecided
 from ._subscription_trie import MemorySubscription
 
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
@@ -158,7 +159,7 @@ class MemoryTransport:
         self._send_waiting()
         await self._ask(_nothing, timeout_s, "flush")
 
-    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
+    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = STORAGE_S) -> None:
         """See `Transport.ensure_stream`."""
         left_s = await self._wait_for_link(timeout_s)
         await self._ask(lambda: self._exchange.ensure_stream(spec), left_s, f"stream {spec.name}")
@@ -173,33 +174,40 @@ class MemoryTransport:
         expected: int | None = None,
         among: str = "",
         ttl_s: float | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Stored:
         """See `Transport.store`."""
         marks = stamped(message_id, headers, expected, among, ttl_s)
         return (await self._store([(subject, body, marks)], timeout_s))[0]
 
     async def store_all(
-        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
+        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = STORAGE_S
     ) -> tuple[Stored, ...]:
         """See `Transport.store_all`."""
         batch = [(write.subject, write.body, marks) for write, marks in stamped_batch(writes, message_id)]
         return await self._store(batch, timeout_s)
 
-    async def last(self, stream: str, subject: str, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def last(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """See `Transport.last`."""
         return await self._tried(lambda: self._exchange.last(stream, subject), f"last of {subject}", timeout_s)
 
-    async def after(self, stream: str, subject: str, sequence: int, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def last_confirmed(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
+        """Like `last`, but the result is never stale, even with `MemoryBroker.storage_faults`."""
+        operate = partial(self._exchange.last, stream, subject, confirmed=True)
+        return await self._tried(operate, f"last of {subject}", timeout_s)
+
+    async def after(
+        self, stream: str, subject: str, sequence: int, *, timeout_s: float = STORAGE_S
+    ) -> StoredMessage | None:
         """See `Transport.after`."""
         operate = partial(self._exchange.after, stream, subject, sequence)
         return await self._tried(operate, f"next of {subject}", timeout_s)
 
-    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = 5.0) -> Mapping[str, int]:
+    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = STORAGE_S) -> Mapping[str, int]:
         """See `Transport.subjects`."""
         return await self._tried(lambda: self._exchange.subjects(stream, pattern), f"subjects of {stream}", timeout_s)
 
-    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
+    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = STORAGE_S) -> int:
         """See `Transport.purge`."""
         operate = partial(self._exchange.purge, stream, subject, before)
         return await self._tried(operate, f"purge of {subject}", timeout_s)
@@ -226,7 +234,7 @@ class MemoryTransport:
         receiver: Callable[[StoredMessage], None],
         *,
         after: int | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> MemoryOrderedConsumer:
         """See `Transport.follow`."""
         left_s = await self._wait_for_link(timeout_s)
@@ -237,7 +245,7 @@ class MemoryTransport:
             raise StorageFailed(str(error)) from None
 
     async def consume(
-        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = STORAGE_S
     ) -> PullSubscription:
         """See `Transport.consume`."""
         left_s = await self._wait_for_link(timeout_s)
@@ -298,7 +306,7 @@ class MemoryTransport:
         subject = batch[0][0]
         stored = await self._tried(lambda: self._exchange.store(self._link, batch), subject, timeout_s)
         if not stored:
-            raise StorageFailed(
+            raise WriteRefused(
                 f"{subject}: no stream captures this subject. To create one, call ensure_stream with a pattern that "
                 "matches it"
             )
@@ -316,6 +324,8 @@ class MemoryTransport:
                 return await self._ask(operate, left_s, what, loss=True)
             except NotConnected as error:
                 reason = str(error)
+                if isinstance(error, Undecided):
+                    await asyncio.sleep(min(STORE_TRY_S, deadline - loop.time()))
         raise StorageFailed(f"{what}: not acknowledged within {timeout_s:g} s, try again with the same id; {reason}")
 
     def _tell(self, state: LinkState, reason: str) -> None:

@@ -19,6 +19,7 @@ from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
 from .._interface import Headers
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, state_of
 from ._reconnect import ConnectionSupervisor
+from ._restore_detection import RestoreDetector
 from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
 
@@ -32,8 +33,17 @@ class DomainAccess:
     _stream: JetStream
     _storing: StreamPublisher
     _reading: StreamMessageApi
+    _restores: RestoreDetector
+    _log: Any
     _consumers: int
     _views: dict[str, Self] | None = None
+
+    def _attach(self, stream: JetStream) -> None:
+        """Use this JetStream client for all stored messages."""
+        self._stream = stream
+        self._restores = RestoreDetector(stream, lambda: self._links.links, self._log)
+        self._storing = StreamPublisher(stream, self._restores)
+        self._reading = StreamMessageApi(stream)
 
     @property
     def domain(self) -> str:
@@ -64,13 +74,13 @@ class DomainAccess:
             self._views = {self.domain: self}
         if domain not in self._views:
             view = self._views[check_name(domain, "site")] = copy.copy(self)
-            view._stream = stream = JetStream(self._stream.wire, self._stream.inbox)
+            stream = JetStream(self._stream.wire, self._stream.inbox)
             stream.routes = {"$JS.API.": f"$JS.{domain}.API.", "$KV.": f"$JS.{domain}.API.$KV."}
             stream.hint = (
                 f"A node at {self.domain!r} needs the uplink to reach the storage of {domain!r}. Check the uplink with "
                 "`agentbus site ls`"
             )
-            view._storing, view._reading = StreamPublisher(stream), StreamMessageApi(stream)
+            view._attach(stream)
             view._consumers = len(self._views) << 40  # the numbers of consumers are part of their inbox subjects
         return self._views[domain]
 

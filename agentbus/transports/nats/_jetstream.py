@@ -18,7 +18,7 @@ from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
-from .._stream_specs import DetailedPosition, StreamSource
+from .._stream_specs import DetailedPosition, StreamSource, WriteRefused, is_default
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 
@@ -28,28 +28,40 @@ LONGEST_TRY_S = 8.0
 PAUSE_S = 0.1
 """Seconds before a temporary error is retried. The delay doubles each time, up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 1.0
+UNDECIDED_PAUSE_S = 0.002
+"""The first pause while another write to the same subject is being replicated, which is usually quick."""
+FORMING_S = 3.0
+"""Seconds for which a stream with the default replicas waits for a third server, because a cluster may be starting."""
 
 STREAM_DIFFERS = 10058
 STREAM_MISSING = 10059
 CONSUMER_EXISTS = (10105, 10148)
 _TOO_FEW_SERVERS = 10005
 """There are too few servers for a stream's replicas. The error is the same while a cluster is still forming."""
+_NOT_CLUSTERED = 10074
+_UNDECIDED = 10164
+"""Another write to the subject is being replicated. That write may still fail, so this is not a conflict."""
 _AGAIN = (10118, 10119, 10158, 10176)
 """Temporary errors: a stream or a consumer is offline, the first attempt with this id is still in progress, or part of
 a batch was lost and none of it was stored."""
 _NO_STORAGE, _STREAM_FULL = 10047, 10077
+_NO_ROOM = (_NO_STORAGE, 10002, 10120)
+"""The servers or the account have no room for a stream, or the account has no limits for its number of replicas."""
 _REMEDIES = {
     _NO_STORAGE: "lower max_bytes in StreamLimits or Bucket.open, or give the servers more storage",
     _STREAM_FULL: "purge what is not needed any more, or raise max_bytes",
 }
 """Remedies for permanent errors that have the status code of a temporary error."""
-
+_NO_SERVER = (
+    "no server answers. Start most of the cluster's servers, enable jetstream on the server, "
+    "or create the stream with ensure_stream"
+)
 
 _REVISION = "agentbus-revision"
 """The key of `StreamSpec.revision` in a stream's metadata."""
 
 
-class ApiError(StorageFailed):
+class ApiError(WriteRefused):
     """JetStream returned an error. `number` is its ``err_code``, `reason` its text, and `stream` its stream, if any."""
 
     def __init__(self, text: str, number: int, reason: str = "", stream: str = "") -> None:
@@ -71,14 +83,17 @@ class JetStream:
     Attributes:
         routes: The replacements for prefixes of subjects, for example to address another domain.
         hint: A sentence that explains why another domain may not answer.
+        used: The names of the streams that this client has opened or followed, in the order of their first use.
     """
 
-    __slots__ = ("_bursts", "_made", "_making", "hint", "inbox", "routes", "wire")
+    __slots__ = ("_bursts", "_denied", "_made", "_making", "hint", "inbox", "routes", "used", "wire")
 
     def __init__(self, wire: JetStreamTransport, inbox: ApiInbox | None = None) -> None:
         self.wire = wire
         self.routes: dict[str, str] = {}
         self.hint = ""
+        self.used: dict[str, None] = {}
+        self._denied: set[str] = set()  # the calls that this connection may not make
         self._made: dict[str, StreamSpec] = {}
         self._making: set[str] = set()  # the streams that a publisher is currently recreating
         self.inbox = inbox or ApiInbox(wire)
@@ -101,6 +116,7 @@ class JetStream:
     def lose(self) -> None:
         """End all pending requests, because the connection was lost."""
         self.inbox.lose()
+        self._denied.clear()
         for bursts in self._bursts.values():
             bursts.lose()
 
@@ -117,10 +133,25 @@ class JetStream:
         """
         return await self.tried(f"$JS.API.{call}", json.dumps(request).encode(), None, what, deadline)
 
+    async def api_if_permitted(self, call: str, request: dict[str, Any], what: str, deadline: float) -> dict[str, Any]:
+        """Like `api`, for a call that the caller can do without.
+
+        If the broker denies the call, this raises `Unauthorized` at once, and does not send the call again.
+        """
+        if call in self._denied:
+            raise Unauthorized(f"{what}: this connection may not call {call}")
+        subject = f"$JS.API.{call}"
+        try:
+            return await self.tried(subject, json.dumps(request).encode(), None, what, deadline, optional=True)
+        except Unauthorized:
+            self._denied.add(call)
+            raise
+
     async def ensure_stream(self, spec: StreamSpec, timeout_s: float) -> None:
         """See `Transport.ensure_stream`. If the stream disappears, the next operation that needs it recreates it."""
         if self.wire.makes_streams:
             await self._ensure(spec, timeout_s)
+        self.used[spec.name] = None
         for subject in spec.subjects if spec.bursts else ():
             if subject.endswith(".>") and subject[:-1] not in self._bursts:
                 self._bursts[subject[:-1]] = BatchPublisher(self.wire)
@@ -128,30 +159,12 @@ class JetStream:
     async def _ensure(self, spec: StreamSpec, timeout_s: float) -> None:
         deadline = asyncio.get_running_loop().time() + timeout_s
         self._made[spec.name] = spec
-        what = f"stream {spec.name!r} could not be created"
-        settings = _settings(spec)
-        wanted = {"name": spec.name, "subjects": list(spec.subjects), **_fixed(), **settings}
-        if spec.first_sequence:
-            wanted["first_seq"] = spec.first_sequence
-        if spec.mirror is not None:
-            wanted["mirror"] = _source(spec.mirror)
 
-        # Step 1: create the stream. This also succeeds if it exists with equal settings. If there is no room for
-        # another stream of that size, the server refuses even though the stream exists.
-        try:
-            await self.api(f"STREAM.CREATE.{spec.name}", wanted, what, deadline)
+        # Step 1: create the stream. Step 2: if it exists with other settings, it keeps the settings for which this spec
+        # has only a default, and the limits whose change would lose messages.
+        found = await self._create(spec, deadline)
+        if found is None:
             return
-        except ApiError as error:
-            if error.number not in (STREAM_DIFFERS, _NO_STORAGE):
-                raise
-            refused = error
-
-        # Step 2: the stream exists, perhaps with other settings. It keeps the settings for which this spec has only a
-        # default, and the limits whose change would lose messages.
-        try:
-            found = (await self.api(f"STREAM.INFO.{spec.name}", {}, what, deadline))["config"]
-        except ApiError as error:
-            raise refused if error.number == STREAM_MISSING else error from None
         if kept := spec.kept(_spec_of(found)):
             remedy = "pass shrink=True to allow the loss of messages or replicas"
             self.wire.note("stream", f"stream {spec.name!r} keeps {'; '.join(kept)}: {remedy}")
@@ -162,6 +175,62 @@ class JetStream:
             await self.api(
                 f"STREAM.UPDATE.{spec.name}", changed, f"stream {spec.name!r} could not be changed", deadline
             )
+
+    async def _create(self, spec: StreamSpec, deadline: float) -> dict[str, Any] | None:
+        """Create a stream. If the stream exists with other settings, return its configuration.
+
+        The size of a cluster cannot be detected, because a server lists only the servers that are running. A stream
+        with the default replicas therefore asks for three, and then for fewer if the broker refuses.
+        """
+        time = asyncio.get_running_loop().time
+        what = f"stream {spec.name!r} could not be opened"
+        wanted = {"name": spec.name, "subjects": list(spec.subjects), **_fixed(), **_settings(spec)}
+        if spec.first_sequence:
+            wanted["first_seq"] = spec.first_sequence
+        if spec.mirror is not None:
+            wanted["mirror"] = _source(spec.mirror)
+        replicas, flexible, shortage = spec.limits.replicas, is_default(spec.limits.replicas), ""
+        formed_s: float | None = None
+        while True:
+            request = json.dumps({**wanted, "num_replicas": replicas}).encode()
+            final = (_TOO_FEW_SERVERS,) if flexible and replicas > 2 else ()
+            try:
+                await self.tried(f"$JS.API.STREAM.CREATE.{spec.name}", request, None, what, deadline, final=final)
+                break
+            except ApiError as error:
+                refusal = error
+            if flexible and replicas > 1 and refusal.number == _NOT_CLUSTERED:
+                replicas = 1
+                continue
+            # The broker also reports a lack of room or of servers for a stream that exists.
+            if refusal.number in (STREAM_DIFFERS, _TOO_FEW_SERVERS, *_NO_ROOM):
+                found = await self._configuration(spec.name, what, deadline)
+                if found is not None:
+                    return found
+            if refusal.number == _TOO_FEW_SERVERS:
+                formed_s = formed_s or time() + min(FORMING_S, (deadline - time()) / 2)
+                if time() < formed_s:
+                    await asyncio.sleep(2 * PAUSE_S)
+                    continue
+            elif not flexible or replicas == 1 or refusal.number not in _NO_ROOM:
+                text = str(refusal).replace(what, f"stream {spec.name!r} could not be created")
+                raise ApiError(text, refusal.number, refusal.reason)
+            replicas, shortage = replicas - 1, refusal.reason
+        if shortage:
+            self.wire.note(
+                "stream",
+                f"stream {spec.name!r} has only {replicas} of {spec.limits.replicas} replicas ({shortage}), so it may "
+                "stop when a server is lost. Add servers or storage, and then pass replicas=3.",
+            )
+        return None
+
+    async def _configuration(self, stream: str, what: str, deadline: float) -> dict[str, Any] | None:
+        try:
+            return (await self.api(f"STREAM.INFO.{stream}", {}, what, deadline))["config"]
+        except ApiError as error:
+            if error.number != STREAM_MISSING:
+                raise
+            return None
 
     async def state(self, stream: str, deadline: float) -> StreamState:
         """See `Inspecting.stream_state`."""
@@ -199,14 +268,21 @@ class JetStream:
     async def _make_again_for(self, subject: str, deadline: float) -> None:
         """Recreate the stream that captures a subject. Only one publisher does this, while the others retry.
 
-        In another domain, a missing responder usually means that the uplink is down, so nothing is recreated.
+        A stream without a leader has no responders either. A failure here is therefore not reported, and must not delay
+        the next attempt to publish. In another domain, a missing responder usually means that the uplink is down, so
+        nothing is recreated.
         """
+        deadline = min(deadline, asyncio.get_running_loop().time() + FIRST_TRY_S)
         for name, spec in self._made.items():
             if not self.hint and any(matches(pattern, subject) for pattern in spec.subjects):
                 if name not in self._making:
                     self._making.add(name)
                     try:
                         await self.make_again(name, deadline)
+                    except ApiError:
+                        raise  # the stream is gone, and the broker refuses to create it
+                    except (StorageFailed, NotConnected):
+                        return
                     finally:
                         self._making.discard(name)
                 return
@@ -219,36 +295,43 @@ class JetStream:
         what: str,
         deadline: float,
         first: ApiReply | None = None,
+        *,
+        final: tuple[int, ...] = (),
+        optional: bool = False,
     ) -> dict[str, Any]:
         """Send a request with retries, and return the first reply that is not a temporary error.
 
         `headers` may be a function, which is called for each attempt. `first` is the result of an attempt that the
-        caller has already made. Raises as `api` does.
+        caller has already made. `final` lists temporary errors that are raised at once. With `optional`, a denied
+        request raises `Unauthorized` on any connection. Raises as `api` does.
         """
         loop = asyncio.get_running_loop()
         timeouts, pauses, why = 0, 0, ""
         while True:
+            pause_s = PAUSE_S
             if first is None and not self.wire.connected:
                 await self.wire.until_connected(deadline)
             until = min(deadline, loop.time() + backoff_s(timeouts, FIRST_TRY_S, LONGEST_TRY_S))
             try:
                 if first is None:
                     marks = headers() if callable(headers) else headers
-                    first = await self.inbox.ask(self.routed(subject), body, marks, until)
+                    first = await self.inbox.ask(self.routed(subject), body, marks, until, optional=optional)
                 answer, first = first, None
             except NotConnected as error:
                 answer, why = None, str(error)
             if answer is not None:
-                reply, said = _judged(answer, what)
+                reply, reason, number = _judged(answer, what, final)
                 if reply is not None:
                     return reply
+                if number == _UNDECIDED:
+                    pause_s = UNDECIDED_PAUSE_S
                 # The final error gives the last reason. If the deadline cut this attempt short, the previous reason is
                 # more informative than the timeout.
                 if not why or answer.outcome is not ApiOutcome.LATE or until < deadline:
-                    why = said
+                    why = reason
                     if answer.outcome in (ApiOutcome.NO_RESPONDERS, ApiOutcome.LATE):
                         hint = self.hint or getattr(self.wire, "uplink_hint", "")
-                        why = f"{answer.outcome.value}. {hint}" if hint else said
+                        why = f"{answer.outcome.value}. {hint}" if hint else reason
             left = deadline - loop.time()
             if left <= 0:
                 raise StorageFailed(f"{what} in time: {why}")
@@ -257,38 +340,38 @@ class JetStream:
             if answer is not None and answer.outcome is ApiOutcome.LATE:  # the timeout has served as the delay
                 timeouts += 1
             elif self.wire.connected:
-                await asyncio.sleep(min(backoff_s(pauses, PAUSE_S, LONGEST_PAUSE_S), left))
+                await asyncio.sleep(min(backoff_s(pauses, pause_s, LONGEST_PAUSE_S), left))
                 pauses += 1
 
 
-def _judged(answer: ApiReply, what: str) -> tuple[dict[str, Any] | None, str]:
-    """Return the reply, or None and the reason to retry. Raises `ApiError`, `StorageFailed` or `Closed`."""
+def _judged(answer: ApiReply, what: str, final: tuple[int, ...]) -> tuple[dict[str, Any] | None, str, int]:
+    """Return the reply, or None with the reason to retry and its code. Raises `StorageFailed` or `Closed`."""
     if answer.outcome is ApiOutcome.CLOSED:
         raise Closed("the transport was closed")
     if answer.outcome is ApiOutcome.DENIED:
         raise Unauthorized(f"{what}: {answer.body.decode()}")
     if answer.outcome is ApiOutcome.NO_RESPONDERS:
-        return None, (
-            "no server answers. Start most of the cluster's servers, enable jetstream on the server, "
-            "or create the stream with ensure_stream"
-        )
+        return None, _NO_SERVER, 0
     if answer.outcome is not ApiOutcome.ANSWERED:
-        return None, answer.outcome.value
+        return None, answer.outcome.value, 0
     try:
         reply: dict[str, Any] = json.loads(answer.body)
         problem: dict[str, Any] | None = reply.get("error")
     except (ValueError, AttributeError):
         raise StorageFailed(f"{what}: something other than JetStream answered") from None
     if problem is None:
-        return reply, ""
+        return reply, "", 0
     number: int = problem.get("err_code", 0)
     text: str = problem.get("description", "no reason given")
     if number == _TOO_FEW_SERVERS and "storage" in text:  # there are enough servers, but none has room
         number = _NO_STORAGE
-    if number == _TOO_FEW_SERVERS:
-        return None, f"{text}: start more servers, or ask for fewer replicas"
-    if (problem.get("code") in (429, 503) and number not in _REMEDIES) or number in _AGAIN:
-        return None, text
+    if number not in final:
+        if number == _TOO_FEW_SERVERS:
+            return None, f"{text}: start more servers, or ask for fewer replicas", number
+        if number == _UNDECIDED:
+            return None, "an earlier write to the subject is still waiting for a majority of servers", number
+        if (problem.get("code") in (429, 503) and number not in _REMEDIES) or number in _AGAIN:
+            return None, text, number
     remedy = f": {_REMEDIES[number]}" if number in _REMEDIES else ""
     kind = FullError if number == _STREAM_FULL else ApiError
     raise kind(f"{what}: {text}{remedy}", number, text, str(reply.get("stream", "")))

@@ -57,6 +57,10 @@ class JetStreamTransport(Protocol):
         """Send either all of the requests or none of them. Raises the errors of `send`."""
         ...
 
+    def expect_denial(self, subject: str, reply: str) -> None:
+        """If the broker denies the next request to `subject`, answer that request with a `Denial`."""
+        ...
+
     def settle(self, subject: str, word: bytes) -> bool:
         """Send a job's settlement. If the transport is disconnected, count that and return False."""
         ...
@@ -116,9 +120,16 @@ class ApiInbox:
         """The number of pending requests."""
         return len(self._waiting)
 
-    async def ask(self, subject: str, body: bytes, headers: Headers | None, until: float) -> ApiReply:
-        """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`."""
+    async def ask(
+        self, subject: str, body: bytes, headers: Headers | None, until: float, *, optional: bool = False
+    ) -> ApiReply:
+        """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`.
+
+        With `optional`, a denial is reported even if the connection is not limited to a role.
+        """
         token = self._fresh()
+        if optional:
+            self._wire.expect_denial(subject, self._prefix + token)
         self._wire.send(subject, body, self._prefix + token, headers)
         try:
             return await self._waited(token, until)

@@ -3,6 +3,10 @@
 The receiver gets increasing sequence numbers. A consumer is replaced if its messages have a gap, two heartbeats are
 missing, the connection was lost, or the server ended it. Messages for a replaced consumer are ignored.
 
+If the stream was restored from a backup meanwhile, the sequence numbers start again. A follower of current values then
+receives the newest message of each subject again, and a follower of a log continues with the messages that were stored
+after its last one.
+
 Reference: NATS ADR-17 (ordered consumers) and ADR-9 (heartbeats and flow control).
 """
 
@@ -12,19 +16,25 @@ import asyncio
 import random
 import secrets
 from collections.abc import Callable
+from datetime import UTC, datetime
 from itertools import count
 from typing import Any
 
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
-from .._stream_specs import own_headers
+from .._stream_specs import MESSAGE_ID, own_headers
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
 from ._jetstream_api_requests import JetStreamTransport
 from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
+from ._restore_detection import KnownMessage, RestoreDetector
 
 FORGOTTEN_S = 10.0
 """Seconds after which the server deletes a consumer that has no subscriber."""
+CREATE_S = 2.0
+"""Seconds after which the creation of a consumer is given up for another one. The cluster places a consumer on a random
+server of the stream, which may be cut off, and would place a repeated request there again. The time doubles with each
+attempt, up to `REPAIR_S`."""
 
 
 class OrderedConsumer:
@@ -40,14 +50,19 @@ class OrderedConsumer:
         "_heard_at",
         "_inbox",
         "_interest",
+        "_last",
         "_loop",
         "_name",
         "_receiver",
         "_renewing",
+        "_restores",
+        "_restores_seen",
         "_rng",
+        "_since_s",
         "_stopped",
         "_stream",
         "_timer",
+        "_values",
         "_wire",
         "stream",
     )
@@ -63,6 +78,7 @@ class OrderedConsumer:
         number: int,
         rng: random.Random,
         ended: Callable[[OrderedConsumer], object],
+        restores: RestoreDetector | None = None,
     ) -> None:
         self.stream = stream
         self._stream = jetstream
@@ -70,6 +86,11 @@ class OrderedConsumer:
         self._filters = filters
         self._receiver = receiver
         self._arrived = after
+        self._values = after is None or stream.startswith("KV_")  # whether the stream holds values, or is a log
+        self._last: StoredMessage | None = None
+        self._since_s: float | None = None  # the time from which a log is followed after a restore
+        self._restores = restores or RestoreDetector(jetstream)
+        self._restores_seen = self._restores.restores[stream]
         self._rng = rng
         self._ended = ended
         self._loop = asyncio.get_running_loop()
@@ -87,12 +108,25 @@ class OrderedConsumer:
     async def begin(self, deadline: float) -> None:
         """Create the first consumer. Raises `StorageFailed` or `NotConnected`."""
         try:
-            await self._renew(deadline)
+            await self._first(deadline)
         except ApiError as error:
             if error.number != STREAM_MISSING or not await self._stream.make_again(self.stream, deadline):
                 raise
-            await self._renew(deadline)
+            await self._first(deadline)
         self._begun = True
+        self._stream.used[self.stream] = None
+
+    async def _first(self, deadline: float) -> None:
+        for attempt in count():
+            try:
+                await self._renew(min(deadline, self._loop.time() + backoff_s(attempt, CREATE_S, REPAIR_S)))
+                break
+            except ApiError:
+                raise
+            except (StorageFailed, NotConnected):
+                if self._stopped or self._loop.time() + FIRST_PAUSE_S >= deadline:
+                    raise
+            await asyncio.sleep(FIRST_PAUSE_S)
 
     def resume(self) -> None:
         """Continue with a new consumer after a reconnect."""
@@ -131,9 +165,15 @@ class OrderedConsumer:
         if self._arrived is not None and sequence <= self._arrived:
             return
         self._arrived = sequence
-        self._receiver(
-            StoredMessage(subject=subject, body=body, headers=own_headers(headers), sequence=sequence, time_s=time_s)
+        self._last = StoredMessage(
+            subject=subject,
+            body=body,
+            headers=own_headers(headers),
+            sequence=sequence,
+            time_s=time_s,
+            message_id=headers.get(MESSAGE_ID, "") if headers else "",
         )
+        self._receiver(self._last)
 
     def _status(self, headers: Headers, reply: str) -> None:
         if headers["Status"] != "100":
@@ -152,7 +192,9 @@ class OrderedConsumer:
         self._timer = self._loop.call_at(self._due, self._tick)
         if not self._begun or self._renewing is not None or not self._wire.connected:
             return
-        if late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S:
+        if self._restores.restores[self.stream] != self._restores_seen:
+            self._replace("the stream was restored")
+        elif late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S:
             self._replace("two heartbeats missed")
 
     # consumers
@@ -169,7 +211,8 @@ class OrderedConsumer:
     async def _renewed(self) -> None:
         for attempt in count():
             try:
-                await self._renew(self._loop.time() + REPAIR_S)
+                await self._rewind_if_restored()
+                await self._renew(self._loop.time() + backoff_s(attempt, CREATE_S, REPAIR_S))
                 break
             except NotConnected:
                 pass
@@ -177,6 +220,19 @@ class OrderedConsumer:
                 self._wire.note("follower", f"{error}", error=error)
             await asyncio.sleep(backoff_s(attempt, FIRST_PAUSE_S, LONGEST_PAUSE_S, random=self._rng.random))
         self._renewing = None
+
+    async def _rewind_if_restored(self) -> None:
+        last = self._last
+        if last is not None:
+            known = KnownMessage(self.stream, last.subject, last.sequence, last.message_id, self._restores_seen)
+            await self._restores.check(known, self._loop.time() + REPAIR_S)
+        restores = self._restores.restores[self.stream]
+        if restores != self._restores_seen:
+            self._restores_seen, self._last = restores, None
+            if self._values:
+                self._arrived = None
+            elif last is not None:
+                self._arrived, self._since_s = None, last.time_s
 
     async def _renew(self, deadline: float) -> None:
         """Subscribe to a new subject, and create a consumer that delivers to it."""
@@ -191,17 +247,20 @@ class OrderedConsumer:
         await self._stream.api(f"CONSUMER.CREATE.{self.stream}.{self._name}", request, what, deadline)
         if not self._listening:
             raise StorageFailed(f"{what}: interrupted, try again")
-        if self._arrived is None:
+        if self._arrived is None and self._since_s is None:
             self._arrived = 0  # so that the next message is not skipped if this consumer is lost before it
 
+    def _beginning(self) -> dict[str, Any]:
+        if self._arrived is not None:
+            return {"deliver_policy": "by_start_sequence", "opt_start_seq": self._arrived + 1}
+        if self._since_s is None:
+            return {"deliver_policy": "last_per_subject"}
+        after_last = datetime.fromtimestamp(self._since_s + 2e-6, UTC)  # the time is rounded to microseconds
+        return {"deliver_policy": "by_start_time", "opt_start_time": after_last.isoformat()}
+
     def _configuration(self, inbox: str) -> dict[str, Any]:
-        beginning: dict[str, Any] = (
-            {"deliver_policy": "last_per_subject"}
-            if self._arrived is None
-            else {"deliver_policy": "by_start_sequence", "opt_start_seq": self._arrived + 1}
-        )
         return {
-            **beginning,
+            **self._beginning(),
             "name": self._name,
             "deliver_subject": inbox,
             "filter_subjects": list(self._filters),

@@ -69,6 +69,7 @@ class ConnectionSupervisor:
         up: Callable[[], None],
         down: Callable[[], None],
         denials: PermissionErrorTracker | None,
+        restricted: bool = True,
     ) -> None:
         self.link: NatsConnection | None = None
         self.leaving: NatsConnection | None = None
@@ -89,6 +90,8 @@ class ConnectionSupervisor:
         self._up = up
         self._down = down
         self._denials = denials
+        self._restricted = restricted and denials is not None
+        self._preferred = ""  # the server that the next reconnect tries first
         self._refusal: Unauthorized | None = None
         self._renewing = asyncio.Lock()
         self._lingering: asyncio.Task[None] | None = None
@@ -187,7 +190,7 @@ class ConnectionSupervisor:
             return Closed("the transport has been closed")
         if self._task is None:
             return NotConnected("the transport is not connected: await connect() first")
-        if self._denials is not None and self._refusal is not None:
+        if self._restricted and self._refusal is not None:
             return Unauthorized(f"no link to the broker, which refuses this identity: {self._refusal}")
         return NotConnected(f"no link to the broker now, and a new one is being tried ({self._faults.last})")
 
@@ -200,7 +203,7 @@ class ConnectionSupervisor:
             while self.link is None and not self._closed():
                 await asyncio.sleep(self._pause(attempt))
                 try:
-                    link = await self._open(min(ATTEMPT_S + attempt / 2, LONGEST_ATTEMPT_S))
+                    link = await self._open(min(ATTEMPT_S + attempt / 2, LONGEST_ATTEMPT_S), near=self._preferred)
                 except Unauthorized as error:
                     self._refusal = error
                     self._faults.note("unauthorized", str(error))
@@ -209,9 +212,15 @@ class ConnectionSupervisor:
                 except Exception as error:
                     self._faults.note("reconnect", f"reconnecting raised {type(error).__name__}", error=error)
                 else:
-                    self._refusal = None
+                    self._refusal, self._preferred = None, ""
                     self._adopt(link)
                 attempt += 1
+
+    def move(self, link: NatsConnection, where: str, reason: str) -> None:
+        """End a connection if it is still the current one, and reconnect to the server at `where`."""
+        if link is self.link:
+            self._preferred = where
+            link.lose(reason)
 
     def _pause(self, attempt: int) -> float:
         return backoff_s(attempt, FIRST_PAUSE_S, LONGEST_PAUSE_S, random=self._rng.random)
@@ -311,7 +320,7 @@ class ConnectionSupervisor:
         connections of a handover.
         """
         view: SubscriptionLookup = self._interests.table if handover is None else handover.new
-        endpoint = await self._endpoint(timeout_s)
+        endpoint = await self.endpoint(timeout_s)
         found = list(servers(endpoint))
         self._rng.shuffle(found)
         found.sort(key=lambda server: server.where != near)
@@ -333,7 +342,8 @@ class ConnectionSupervisor:
         refusals.sort(key=lambda error: error.retryable, reverse=True)
         raise refusals[0]
 
-    async def _endpoint(self, timeout_s: float) -> Endpoint:
+    async def endpoint(self, timeout_s: float) -> Endpoint:
+        """Return the current addresses and credentials. Raises `NotConnected`."""
         if self._resolve is None:
             return self._given
         try:

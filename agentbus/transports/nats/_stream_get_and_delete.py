@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from ..._subjects import check_subject
 from ...errors import NotConnected, StorageFailed
 from .._interface import StoredMessage
-from .._stream_specs import own_headers
+from .._stream_specs import MESSAGE_ID, own_headers
 from ._jetstream import ApiError, JetStream
 from ._protocol_parser import parse_headers
+from ._quorum import confirmed
 
 _NO_MESSAGE, _NO_SEQUENCE = 10037, 10043
 
@@ -31,6 +33,14 @@ class StreamMessageApi:
 
     async def last(self, stream: str, subject: str, timeout_s: float) -> StoredMessage | None:
         return await self._get(stream, {"last_by_subj": subject}, timeout_s)
+
+    async def last_confirmed(self, stream: str, subject: str, timeout_s: float) -> StoredMessage | None:
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        read = partial(get_message, self._stream.api, stream, {"last_by_subj": subject}, deadline)
+        try:
+            return await confirmed(self._stream, stream, read, deadline)
+        except NotConnected as error:
+            raise StorageFailed(f"{stream!r} could not be read in time: {error}") from None
 
     async def after(self, stream: str, subject: str, sequence: int, timeout_s: float) -> StoredMessage | None:
         return await self._get(stream, {"next_by_subj": subject, "seq": sequence + 1}, timeout_s)
@@ -69,13 +79,7 @@ class StreamMessageApi:
 
     async def _get(self, stream: str, request: dict[str, Any], timeout_s: float) -> StoredMessage | None:
         deadline = asyncio.get_running_loop().time() + timeout_s
-        try:
-            reply = await self._call(f"STREAM.MSG.GET.{stream}", request, f"{stream!r} could not be read", deadline)
-        except ApiError as error:
-            if error.number == _NO_MESSAGE:
-                return None
-            raise
-        return _message(reply["message"])
+        return await get_message(self._call, stream, request, deadline)
 
     async def _call(self, call: str, request: dict[str, Any], what: str, deadline: float) -> dict[str, Any]:
         try:
@@ -84,13 +88,28 @@ class StreamMessageApi:
             raise StorageFailed(f"{what} in time: {error}") from None
 
 
-def _message(told: Mapping[str, Any]) -> StoredMessage:
+async def get_message(
+    api: Callable[[str, dict[str, Any], str, float], Awaitable[dict[str, Any]]],
+    stream: str,
+    request: dict[str, Any],
+    deadline: float,
+) -> StoredMessage | None:
+    """Call ``STREAM.MSG.GET`` through `api`, and return the message or None. Raises the errors of `api`."""
+    try:
+        reply = await api(f"STREAM.MSG.GET.{stream}", request, f"{stream!r} could not be read", deadline)
+    except ApiError as error:
+        if error.number == _NO_MESSAGE:
+            return None
+        raise
+    message: Mapping[str, Any] = reply["message"]
+    headers: Mapping[str, str] = parse_headers(b64decode(message["hdrs"])) if message.get("hdrs") else {}
     return StoredMessage(
-        subject=told["subject"],
-        body=b64decode(told.get("data", "")),
-        headers=own_headers(parse_headers(b64decode(told["hdrs"]))) if told.get("hdrs") else None,
-        sequence=told["seq"],
-        time_s=_seconds(told["time"]),
+        subject=message["subject"],
+        body=b64decode(message.get("data", "")),
+        headers=own_headers(headers),
+        sequence=message["seq"],
+        time_s=_seconds(message["time"]),
+        message_id=headers.get(MESSAGE_ID, ""),
     )
 
 

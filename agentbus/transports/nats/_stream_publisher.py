@@ -9,6 +9,10 @@ sequence, so the probe expects an impossible sequence. An unreplicated stream ch
 probe expects an impossible last id, which is checked later. That form would make a replicated stream lose its leader,
 because it is checked only after every replica has the message.
 
+A leader checks an expectation without asking its followers. If the subject has a newer message than the expected one,
+the conflict is certain. Otherwise the leader may be deposed and behind, so the conflict counts only after `_quorum` has
+confirmed it.
+
 Reference: NATS ADR-50 (atomic batches) and ADR-43 (time to live). Tested with nats-server 2.15.1, alone and in a
 cluster of three.
 """
@@ -18,8 +22,9 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
 from ...errors import Conflict, NotConnected, StorageFailed
 from .._interface import TOGETHER_S, Headers, Stored, Write
@@ -28,11 +33,15 @@ from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream
 from ._jetstream_api_requests import ApiReply
 from ._protocol_parser import encode_headers
+from ._quorum import confirmed
+from ._restore_detection import RestoreDetector
 
-_WRONG_LAST = (10071, 10164)
+_WRONG_LAST = 10071
 _WRONG_LAST_ID = 10070
 _KNOWN_ID = 10201
 _NEVER = "9223372036854775807"
+_LAST_SEQUENCE = re.compile(r"\d+$")
+"""The subject's last sequence number, which the broker reports only at the end of a conflict's description."""
 _STORED = re.compile(rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq":(\d+)\}')
 """The acknowledgement of a message that was not stored before."""
 
@@ -40,10 +49,11 @@ _STORED = re.compile(rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq"
 class StreamPublisher:
     """Implements `Transport.store` and `Transport.store_all` for JetStream."""
 
-    __slots__ = ("_stream",)
+    __slots__ = ("_restores", "_stream")
 
-    def __init__(self, stream: JetStream) -> None:
+    def __init__(self, stream: JetStream, restores: RestoreDetector | None = None) -> None:
         self._stream = stream
+        self._restores = restores or RestoreDetector(stream)
 
     async def store_plain(
         self, subject: str, body: bytes, message_id: str, timeout_s: float, *, alone: bool = False
@@ -87,7 +97,24 @@ class StreamPublisher:
         timeout_s: float,
     ) -> Stored:
         """See `Transport.store`."""
-        return await self.store(subject, body, stamped(message_id, headers, expected, among, ttl_s), timeout_s)
+        marks = stamped(message_id, headers, expected, among, ttl_s)
+        if expected is None:
+            return await self.store(subject, body, marks, timeout_s)
+        what = f"a message to {subject!r} was not stored"
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        try:
+            reply = await self._decide(
+                lambda: self._stream.tried(subject, body, marks, what, deadline),
+                (subject, message_id),
+                {among or subject: expected},
+                what,
+                deadline,
+            )
+        except NotConnected as error:
+            raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
+        stored = _acknowledgement(reply, what)
+        self._restores.remember(stored.stream, subject, stored.sequence, message_id)
+        return stored
 
     async def store(
         self,
@@ -98,7 +125,7 @@ class StreamPublisher:
         deadline: float | None = None,
         first: ApiReply | None = None,
     ) -> Stored:
-        """Store a message with the headers `marks` from `stamped`.
+        """Store a message unconditionally, with the headers `marks` from `stamped`.
 
         If the caller has already made an attempt, `deadline` is the time at which `timeout_s` ends, and `first` is the
         result of that attempt.
@@ -108,20 +135,9 @@ class StreamPublisher:
             deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             reply = await self._stream.tried(subject, body, marks, what, deadline, first)
-        except ApiError as error:
-            if error.number not in _WRONG_LAST:
-                raise
-            sequence = await self._known(subject, marks[MESSAGE_ID], error.stream, what, deadline)
-            if sequence:
-                return Stored(stream=error.stream, sequence=sequence, duplicate=True)
-            raise _conflict(what, error) from None
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
-        if "stream" not in reply:
-            raise StorageFailed(
-                f"{what}: something other than a stream answered. Only streams should subscribe to this subject."
-            )
-        return Stored(stream=reply["stream"], sequence=reply["seq"], duplicate=bool(reply.get("duplicate", False)))
+        return _acknowledgement(reply, what)
 
     async def store_all(self, writes: Sequence[Write], message_id: str, timeout_s: float) -> tuple[Stored, ...]:
         """See `Transport.store_all`."""
@@ -144,26 +160,72 @@ class StreamPublisher:
                 )
             return {**marks, **numbered, "Nats-Batch-Sequence": str(len(batch)), "Nats-Batch-Commit": "1"}
 
+        expectations = {write.subject: write.expected for write in writes if write.expected is not None}
         try:
-            reply = await self._stream.tried(last.subject, last.body, begin, what, deadline)
-        except ApiError as error:
-            if error.number not in (*_WRONG_LAST, _KNOWN_ID):
-                raise
-            sequence = await self._known(last.subject, marks[MESSAGE_ID], error.stream, what, deadline)
-            if sequence:
-                return _adjacent(error.stream, sequence, len(batch), duplicate=True)
-            if error.number == _KNOWN_ID:
-                raise StorageFailed(
-                    f"{what}: one of its ids was already stored individually. Use a new message_id."
-                ) from None
-            raise _conflict(what, error) from None
+            reply = await self._decide(
+                lambda: self._stream.tried(last.subject, last.body, begin, what, deadline),
+                (last.subject, marks[MESSAGE_ID]),
+                expectations,
+                what,
+                deadline,
+            )
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
-        if reply.get("count") != len(batch):
+        duplicate = bool(reply.get("duplicate"))
+        if reply.get("count") != len(batch) and not duplicate:
             raise StorageFailed(
                 f"{what} atomically, because the server does not support batches. Use nats-server 2.12 or later."
             )
-        return _adjacent(reply["stream"], reply["seq"], len(batch), duplicate=False)
+        stored = _adjacent(reply["stream"], reply["seq"], len(batch), duplicate=duplicate)
+        for (write, headers), each in zip(batch, stored, strict=True):
+            if write.expected is not None:
+                self._restores.remember(each.stream, write.subject, each.sequence, headers[MESSAGE_ID])
+        return stored
+
+    async def _decide(
+        self,
+        send: Callable[[], Awaitable[dict[str, Any]]],
+        last: tuple[str, str],
+        expectations: dict[str, int],
+        what: str,
+        deadline: float,
+    ) -> dict[str, Any]:
+        """Send a compare-and-set or a batch, and return its acknowledgement. Raises `Conflict` only if that is certain.
+
+        Args:
+            send: Sends the write with retries, and returns the broker's reply.
+            last: The subject and the id of the write's last message.
+            expectations: The expected sequence number of each subject that has one.
+        """
+        for subject, expected in expectations.items():
+            if await self._restores.expects_lost(subject, expected, deadline):
+                raise Conflict(
+                    f"{what}, because the broker has lost the expected message, probably in a restore. Read the value "
+                    "again before you retry."
+                )
+
+        async def attempt() -> dict[str, Any] | ApiError:
+            try:
+                return await send()
+            except ApiError as error:
+                if error.number not in (_WRONG_LAST, _KNOWN_ID):
+                    raise
+                if sequence := await self._known(*last, error.stream, what, deadline):
+                    return {"stream": error.stream, "seq": sequence, "duplicate": True}
+                if error.number == _KNOWN_ID:
+                    raise StorageFailed(
+                        f"{what}: one of its ids was already stored individually. Use a new message_id."
+                    ) from None
+                return error
+
+        outcome = await attempt()
+        if isinstance(outcome, ApiError) and _last_sequence(outcome) <= max(expectations.values(), default=0):
+            outcome = await confirmed(self._stream, outcome.stream, attempt, deadline)
+        if isinstance(outcome, ApiError):
+            raise Conflict(
+                f"{what}, as another write came first ({outcome.reason}). Read the value again before you retry."
+            )
+        return outcome
 
     async def _known(self, subject: str, message_id: str, stream: str, what: str, deadline: float) -> int:
         """Return the sequence number under which an id was stored, or 0 if it was not. This stores nothing."""
@@ -172,7 +234,7 @@ class StreamPublisher:
         try:
             reply = await self._stream.tried(subject, b"", {MESSAGE_ID: message_id, **never}, what, deadline)
         except ApiError as error:
-            if error.number in (*_WRONG_LAST, _WRONG_LAST_ID):
+            if error.number in (_WRONG_LAST, _WRONG_LAST_ID):
                 return 0
             raise
         return int(reply.get("seq", 0)) if reply.get("duplicate") else 0
@@ -186,8 +248,17 @@ class StreamPublisher:
                 raise too_large(size, room, write.subject)
 
 
-def _conflict(what: str, error: ApiError) -> Conflict:
-    return Conflict(f"{what}, as another write came first ({error.reason}). Read the value again before you retry.")
+def _acknowledgement(reply: dict[str, Any], what: str) -> Stored:
+    if "stream" not in reply:
+        raise StorageFailed(
+            f"{what}: something other than a stream answered. Only streams should subscribe to this subject."
+        )
+    return Stored(stream=reply["stream"], sequence=reply["seq"], duplicate=bool(reply.get("duplicate", False)))
+
+
+def _last_sequence(conflict: ApiError) -> int:
+    found = _LAST_SEQUENCE.search(conflict.reason)
+    return int(found[0]) if found else 0
 
 
 def _adjacent(stream: str, last: int, number: int, *, duplicate: bool) -> tuple[Stored, ...]:

@@ -3,7 +3,8 @@
 This module holds the state that outlives a connection, which the code calls a link. `_reconnect` keeps a connection up,
 `_handshake` opens it with nats-py, and `_connection` reads, writes and monitors it. `_protocol_parser` parses and
 encodes, and `_subscriptions` tracks subscriptions. Durable messages go through `_jetstream` and its users
-`_stream_publisher`, `_batch_publisher`, `_stream_get_and_delete`, `_pull_consumer` and `_ordered_consumer`.
+`_stream_publisher`, `_batch_publisher`, `_stream_get_and_delete`, `_pull_consumer` and `_ordered_consumer`. `_quorum`,
+`_restore_detection` and `_storage_monitor` deal with deposed leaders, restored backups and servers that are cut off.
 
 Invariants:
 
@@ -18,11 +19,13 @@ import asyncio
 import random
 import secrets
 import ssl
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 
 from ..._subjects import check_name, check_subject
 from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
 from ...observability._loggers import get_logger
+from .._domains import storage_timeout_s
 from .._interface import (
     ConsumerSpec,
     Consumption,
@@ -40,6 +43,7 @@ from .._interface import (
     Subscription,
     Write,
 )
+from .._stream_specs import STORAGE_S
 from ._broker_url import Endpoint, servers
 from ._connection import too_large
 from ._domain_access import DomainAccess
@@ -51,8 +55,7 @@ from ._protocol_parser import ParserSubscription, checked_subject, encode_header
 from ._pull_consumer import PullConsumer
 from ._reconnect import ConnectionSupervisor
 from ._statistics import FaultLog, NatsStatistics
-from ._stream_get_and_delete import StreamMessageApi
-from ._stream_publisher import StreamPublisher
+from ._storage_monitor import CANNOT_STORE, PROBE_S, StorageMonitor
 from ._subscriptions import NatsSubscription, SubscriptionRegistry
 
 __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
@@ -129,7 +132,8 @@ class NatsTransport(DomainAccess):
         prefix = check_subject(inbox_prefix or f"_INBOX.{check_name(name, 'connection name')}", what="inbox prefix")
         self.inbox = f"{prefix}.{secrets.token_hex(8)}"
         self._rng = rng or random.Random()
-        log = get_logger("agentbus.nats", connection=name)
+        self._name, self._inbox_prefix = name, prefix
+        self._log = log = get_logger("agentbus.nats", connection=name)
         self._faults = FaultLog(log)
         self._interests = SubscriptionRegistry()
         self._heads: dict[str, bytes] = {}
@@ -151,12 +155,12 @@ class NatsTransport(DomainAccess):
             log=log,
             up=self._link_up,
             down=self._link_down,
-            denials=self._denials if restricted else None,
+            denials=self._denials,
+            restricted=restricted,
         )
         self._links.sent = lambda: self._sent
-        self._stream = JetStream(self)
-        self._storing = StreamPublisher(self._stream)
-        self._reading = StreamMessageApi(self._stream)
+        self._attach(JetStream(self))
+        self._monitor = StorageMonitor(self._stream, self._links, self._visit, self._rng)
 
     # properties
 
@@ -180,6 +184,11 @@ class NatsTransport(DomainAccess):
         """The broker's error if the transport is disconnected because its identity is rejected, or else None."""
         error = None if self.connected else self._links.no_link()
         return error if isinstance(error, Unauthorized) else None
+
+    @property
+    def storage_outages(self) -> int:
+        """How often the transport was connected to a cluster, but could not store for several seconds."""
+        return self._faults.counts.get(CANNOT_STORE, 0)
 
     @property
     def congested(self) -> bool:
@@ -261,13 +270,29 @@ class NatsTransport(DomainAccess):
         self._interests.close()
         self._stream.close()
         try:
+            await self._monitor.stop()
             for consumption in consumptions:
                 await consumption.finish()
         finally:
             await self._links.close(timeout_s)
             self._interests.table.clear()
 
+    @asynccontextmanager
+    async def _visit(self, endpoint: Endpoint) -> AsyncGenerator[JetStream]:
+        """Open a temporary second connection, and yield its JetStream client."""
+
+        async def resolve() -> Endpoint:
+            return endpoint
+
+        other = NatsTransport(endpoint.url, name=self._name, inbox_prefix=self._inbox_prefix, resolve=resolve)
+        try:
+            await other.connect(timeout_s=PROBE_S)
+            yield other._stream
+        finally:
+            await other.close(timeout_s=0.1)
+
     def _link_up(self) -> None:
+        self._monitor.start()
         for consumption in list(self._consumptions):
             consumption.resume()
 
@@ -322,6 +347,11 @@ class NatsTransport(DomainAccess):
         link.post(b"".join(lines))
         self._sent += len(lines)
 
+    def expect_denial(self, subject: str, reply: str) -> None:
+        """Track the next request to `subject`. See `JetStreamTransport.expect_denial`."""
+        if not self._restricted:  # a restricted connection tracks every request
+            self._denials.asked(subject, reply)
+
     def hold(self) -> None:
         """See `Transport.hold`."""
         link = self._links.link
@@ -371,9 +401,9 @@ class NatsTransport(DomainAccess):
 
     # durable messages
 
-    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
+    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = STORAGE_S) -> None:
         """See `Transport.ensure_stream`. This sends nothing unless `makes_streams` is set."""
-        await self._stream.ensure_stream(spec, timeout_s)
+        await self._stream.ensure_stream(spec, storage_timeout_s(self, timeout_s))
 
     async def store(
         self,
@@ -385,9 +415,10 @@ class NatsTransport(DomainAccess):
         expected: int | None = None,
         among: str = "",
         ttl_s: float | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Stored:
         """See `Transport.store`."""
+        timeout_s = storage_timeout_s(self, timeout_s)
         if not headers and expected is None and ttl_s is None and not among:
             return await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
         return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
@@ -400,26 +431,38 @@ class NatsTransport(DomainAccess):
         return self._stream.bursts_to(subject) if type(self).store is NatsTransport.store else None
 
     async def store_all(
-        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
+        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = STORAGE_S
     ) -> tuple[Stored, ...]:
         """See `Transport.store_all`."""
-        return await self._storing.store_all(writes, message_id, timeout_s)
+        return await self._storing.store_all(writes, message_id, storage_timeout_s(self, timeout_s))
 
-    async def last(self, stream: str, subject: str, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def last(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """See `Transport.last`."""
-        return await self._reading.last(stream, subject, timeout_s)
+        return self._seen(stream, await self._reading.last(stream, subject, storage_timeout_s(self, timeout_s)))
 
-    async def after(self, stream: str, subject: str, sequence: int, *, timeout_s: float = 5.0) -> StoredMessage | None:
+    async def last_confirmed(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
+        """Like `last`, but raise `StorageFailed` unless a majority of the stream's servers confirms the result."""
+        timeout_s = storage_timeout_s(self, timeout_s)
+        return self._seen(stream, await self._reading.last_confirmed(stream, subject, timeout_s))
+
+    def _seen(self, stream: str, message: StoredMessage | None) -> StoredMessage | None:
+        if message is not None:
+            self._restores.remember(stream, message.subject, message.sequence, message.message_id)
+        return message
+
+    async def after(
+        self, stream: str, subject: str, sequence: int, *, timeout_s: float = STORAGE_S
+    ) -> StoredMessage | None:
         """See `Transport.after`."""
-        return await self._reading.after(stream, subject, sequence, timeout_s)
+        return await self._reading.after(stream, subject, sequence, storage_timeout_s(self, timeout_s))
 
-    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = 5.0) -> Mapping[str, int]:
+    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = STORAGE_S) -> Mapping[str, int]:
         """See `Transport.subjects`."""
-        return await self._reading.subjects(stream, pattern, timeout_s)
+        return await self._reading.subjects(stream, pattern, storage_timeout_s(self, timeout_s))
 
-    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
+    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = STORAGE_S) -> int:
         """See `Transport.purge`."""
-        return await self._reading.purge(stream, subject, before, timeout_s)
+        return await self._reading.purge(stream, subject, before, storage_timeout_s(self, timeout_s))
 
     async def stream_state(self, stream: str, *, timeout_s: float = 5.0) -> StreamState:
         """Return the current state of a stream. See `Inspecting.stream_state`."""
@@ -443,9 +486,10 @@ class NatsTransport(DomainAccess):
         receiver: Callable[[StoredMessage], None],
         *,
         after: int | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Consumption:
         """See `Transport.follow`."""
+        timeout_s = storage_timeout_s(self, timeout_s)
         self._consumers += 1
         following = OrderedConsumer(
             self._stream,
@@ -453,6 +497,7 @@ class NatsTransport(DomainAccess):
             tuple(filters),
             receiver,
             after,
+            restores=self._restores,
             number=self._consumers,
             rng=self._rng,
             ended=lambda ended: self._consumptions.pop(ended, None),
@@ -469,7 +514,7 @@ class NatsTransport(DomainAccess):
         return following
 
     async def consume(
-        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = STORAGE_S
     ) -> Consumption:
         """See `Transport.consume`."""
         self._consumers += 1
@@ -483,7 +528,7 @@ class NatsTransport(DomainAccess):
         )
         self._consumptions[consumption] = None
         try:
-            await consumption.ensure(asyncio.get_running_loop().time() + timeout_s)
+            await consumption.ensure(asyncio.get_running_loop().time() + storage_timeout_s(self, timeout_s))
         except BaseException:
             consumption.stop()
             raise

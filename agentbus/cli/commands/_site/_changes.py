@@ -19,7 +19,7 @@ from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports._domains import DomainTransport
 from agentbus.transports._interface import Transport
-from agentbus.transports._stream_specs import StreamLimits, default
+from agentbus.transports._stream_specs import StreamLimits
 
 from ..._broker_connection import CONNECT_S
 from ..._common_options import tell
@@ -171,7 +171,7 @@ async def _set_sources(transport: Transport, hub: SiteFolder, sites: Iterable[st
     _check_hub(transport)
     names = tuple(sorted(sites))
     age_s = site_limits(max((hub.sites[name]["alone_s"] for name in names), default=0)).max_age_s
-    limits = StreamLimits(max_age_s=age_s, replicas=default(3 if len(hub.servers) >= 3 else 1))
+    limits = StreamLimits(max_age_s=age_s)
     await set_up_streams(transport, hub.realm, Placement(HUB, sites=names), limits)
 
 

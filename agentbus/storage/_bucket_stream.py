@@ -1,0 +1,99 @@
+"""Maps the keys and changes of a bucket to the subjects and messages of its stream, in the layout of NATS KV.
+
+Reference: NATS ADR-8 (key-value store).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+
+from .._subjects import check_subject
+from ..errors import SubjectError
+from ..transports._interface import StoredMessage, Transport, Write, last_confirmed
+from ..transports._stream_specs import MARKER
+from ._pending_write import Version
+from ._store_interface import Delete, Entry, Put
+
+OPERATION = "KV-Operation"
+_DELETED = ("DEL", "PURGE")
+_KEY = re.compile(r"[A-Za-z0-9_=/-]+(\.[A-Za-z0-9_=/-]+)*")
+
+
+class BucketStream:
+    """The stream of one bucket. Implements `Backend`.
+
+    Attributes:
+        name: The name of the stream.
+    """
+
+    remembers_ids_s = 100.0
+    """The stream's duplicate window is 120 s. The rest is left for a message that is delayed on its way."""
+
+    def __init__(self, transport: Transport, bucket: str, timeout_s: float, new_id: Callable[[], str]) -> None:
+        self.name = f"KV_{bucket}"
+        self.timeout_s = timeout_s
+        self._transport = transport
+        self._prefix = f"$KV.{bucket}."
+        self._new_id = new_id
+
+    def new_id(self) -> str:
+        """See `Backend.new_id`."""
+        return self._new_id()
+
+    async def write(self, changes: Sequence[Put | Delete], write_id: str, timeout_s: float) -> tuple[int, ...]:
+        """See `Backend.write`."""
+        if len(changes) != 1:
+            writes = [self._message(change) for change in changes]
+            batch = await self._transport.store_all(writes, message_id=write_id, timeout_s=timeout_s)
+            return tuple(each.sequence for each in batch)
+        write = self._message(changes[0])
+        stored = await self._transport.store(
+            write.subject,
+            write.body,
+            message_id=write_id,
+            headers=write.headers,
+            expected=write.expected,
+            ttl_s=write.ttl_s,
+            timeout_s=timeout_s,
+        )
+        return (stored.sequence,)
+
+    async def latest(self, key: str, *, confirmed: bool) -> Version | None:
+        """See `Backend.latest`."""
+        if confirmed:
+            message = await last_confirmed(self._transport, self.name, self.subject(key), timeout_s=self.timeout_s)
+        else:
+            message = await self._transport.last(self.name, self.subject(key), timeout_s=self.timeout_s)
+        return None if message is None else Version(self.entry(message), message.message_id or None, message.time_s)
+
+    def entry(self, message: StoredMessage) -> Entry:
+        """Convert a message of the stream."""
+        headers = message.headers or {}
+        deleted = headers.get(OPERATION, "PUT") in _DELETED or MARKER in headers
+        return Entry(
+            key=message.subject.removeprefix(self._prefix),
+            value=b"" if deleted else message.body,
+            revision=message.sequence,
+            deleted=deleted,
+        )
+
+    def subject(self, key: str) -> str:
+        """Return the subject of a key. Raises `SubjectError`."""
+        if not _KEY.fullmatch(key):
+            raise SubjectError(
+                f"{key!r} is not a valid key. Use letters, digits, '_', '=', '/' and '-', in tokens separated by '.'"
+            )
+        return self._prefix + key
+
+    def pattern(self, pattern: str) -> str:
+        """Return the subject pattern for a pattern of keys. Raises `SubjectError`."""
+        return self._prefix + check_subject(pattern, pattern=True, what="pattern of keys")
+
+    def _message(self, change: Put | Delete) -> Write:
+        subject = self.subject(change.key)
+        if isinstance(change, Delete):
+            return Write(
+                subject=subject, body=b"", headers={OPERATION: "DEL"}, expected=change.expected, ttl_s=change.ttl_s
+            )
+        return Write(subject=subject, body=change.value, expected=change.expected, ttl_s=change.ttl_s)

@@ -1,0 +1,56 @@
+"""Repeatable writes and confirmed reads for features, which accept a `Bucket` or a user's own `Store`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ..transports._stream_specs import STORAGE_S
+from ._key_value_bucket import Bucket
+from ._pending_write import Backend, PendingWrite, Version
+from ._store_interface import Delete, Entry, Put, Store
+
+
+def backend_of(store: Store) -> Backend:
+    """Return the operations behind a store. A subclass of `Bucket` that overrides its writes is a user's own store."""
+    if isinstance(store, Bucket) and type(store).update is Bucket.update and type(store).commit is Bucket.commit:
+        return store._backend  # pyright: ignore[reportPrivateUsage]
+    return _OwnStore(store)
+
+
+def pending_write(store: Store, *changes: Put | Delete) -> PendingWrite:
+    """Prepare an atomic write that can be repeated. Nothing is sent until `PendingWrite.send`."""
+    return PendingWrite(backend_of(store), changes)
+
+
+async def read_confirmed(store: Store, key: str) -> tuple[int, bytes | None]:
+    """Return the revision that a write to a key must expect, and the key's value or None, by one confirmed read."""
+    found = await backend_of(store).latest(key, confirmed=True)
+    if found is None:
+        return 0, None
+    return found.entry.revision, None if found.entry.deleted else found.entry.value
+
+
+class _OwnStore:
+    """Implements `Backend` for a user's own `Store`, which has no ids, and whose reads must see every write."""
+
+    timeout_s: float = STORAGE_S
+    remembers_ids_s = 0.0
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def new_id(self) -> str:
+        return ""
+
+    async def write(self, changes: Sequence[Put | Delete], write_id: str, timeout_s: float) -> tuple[int, ...]:
+        match changes:
+            case [Put(key, value, int(expected), ttl_s)]:
+                return (await self._store.update(key, value, expected, ttl_s=ttl_s),)
+            case _:
+                return await self._store.commit(changes)
+
+    async def latest(self, key: str, *, confirmed: bool) -> Version | None:
+        revision = await self._store.revision(key)
+        if entry := await self._store.get(key):
+            return Version(entry)
+        return Version(Entry(key=key, value=b"", revision=revision, deleted=True)) if revision else None

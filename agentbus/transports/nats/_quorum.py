@@ -1,0 +1,106 @@
+"""Confirms that an answer comes from the current leader of a stream, and not from a deposed one.
+
+A leader that is cut off from its followers answers reads for up to 20 s, while the followers elect another leader and
+store newer messages. JetStream has no linearizable read, so this module builds one after Raft's ReadIndex: an answer
+counts only if a majority has responded to the answering leader since the call began. ``STREAM.INFO`` shows when each
+follower last responded, and it is requested before and after the read.
+
+A write cannot serve as the proof. A full stream refuses it, watchers see it, and the permission to write to any subject
+of a stream also allows a rollup, which deletes the whole stream. Instead, the leader commits a purge that matches
+nothing. A connection that may not purge waits for the leader's next heartbeat, which takes up to a second. A reply to a
+heartbeat does not say when it was sent, so that proof assumes that the links between servers delay a reply by less
+than the shortest election timeout (4 s).
+
+Reference: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 6.4.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, TypeVar
+
+from ...errors import StorageFailed, Unauthorized
+from ._jetstream import ApiError, JetStream
+
+T = TypeVar("T")
+POLL_S = 0.05
+"""Seconds between two checks of whether the followers have responded."""
+_PURGE_NOTHING = {"filter": "agentbus.matches-nothing", "seq": 1}
+"""No stream has this subject, and no message has a sequence number below 1."""
+_PURGE_DENIED = 10110
+
+
+@dataclass(frozen=True, slots=True)
+class Leadership:
+    """What the leader of a stream has reported about itself.
+
+    Attributes:
+        term: The leader's name and the time of its election.
+        replicated: Whether the stream has followers. A stream without followers has no deposed leaders.
+        quorum_s: The loop time since which a majority is known to have responded to the leader.
+    """
+
+    term: tuple[str, str]
+    replicated: bool
+    quorum_s: float
+
+    @classmethod
+    def of(cls, info: dict[str, Any], asked_s: float) -> Leadership:
+        """Convert the reply to a ``STREAM.INFO`` request that was sent at the loop time `asked_s`."""
+        cluster: dict[str, Any] = info.get("cluster") or {}
+        followers: list[dict[str, Any]] = cluster.get("replicas") or []
+        term = (cluster.get("leader", ""), cluster.get("leader_since", ""))
+        if not followers:
+            return cls(term, info["config"].get("num_replicas", 1) > 1, -inf)
+        # The server reports 0 for a follower that has never responded.
+        silences_s = sorted((follower.get("active") or inf) / 1e9 for follower in followers)
+        needed = (len(followers) + 1) // 2
+        return cls(term, True, asked_s - silences_s[needed - 1] if term[0] else -inf)
+
+
+async def confirmed(jetstream: JetStream, stream: str, ask: Callable[[], Awaitable[T]], deadline: float) -> T:
+    """Return a result of `ask` from a leader that has every message that was acknowledged before this call.
+
+    `ask` may be called several times. Raises `StorageFailed` at the loop time `deadline`, and the errors of
+    `JetStream.api`.
+    """
+    time = asyncio.get_running_loop().time
+    began_s, what = time(), f"the state of stream {stream!r} could not be confirmed"
+
+    async def leadership() -> Leadership:
+        asked_s = time()
+        return Leadership.of(await jetstream.api(f"STREAM.INFO.{stream}", {}, what, deadline), asked_s)
+
+    while True:
+        before = await leadership()
+        if not before.replicated:
+            return await ask()
+        if await _commit_nothing(jetstream, stream, what, deadline) or before.quorum_s >= began_s:
+            result = await ask()
+            after = await leadership()
+            if after.term == before.term and after.quorum_s >= began_s:
+                return result
+        if time() + POLL_S >= deadline:
+            raise StorageFailed(
+                f"{what} in time, because its leader does not reach a majority of its servers. Check the servers and "
+                "the links between them."
+            )
+        await asyncio.sleep(POLL_S)
+
+
+async def _commit_nothing(jetstream: JetStream, stream: str, what: str, deadline: float) -> bool:
+    """Make the stream's leader commit an entry without an effect. Return False if that is not permitted."""
+    if not jetstream.wire.makes_streams:
+        return False
+    try:
+        await jetstream.api_if_permitted(f"STREAM.PURGE.{stream}", _PURGE_NOTHING, what, deadline)
+    except Unauthorized:
+        return False
+    except ApiError as error:
+        if error.number != _PURGE_DENIED:
+            raise
+        return False
+    return True

@@ -1,0 +1,153 @@
+"""Moves a connection away from a server that is cut off from its cluster.
+
+Such a server still answers pings, so the connection looks healthy, but the server can store nothing and reaches no
+client of the other servers. The monitor therefore asks for the state of one of the transport's streams every few
+seconds. A stream works if its leader answers and has recently heard from a majority.
+
+If a stream keeps failing, the monitor asks the same questions through the other known servers. It moves only to a
+server at which more streams work, so it never moves back and forth. If no server is better, the connection stays,
+because live messages still flow.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import replace
+from itertools import count
+
+from ..._backoff import backoff_s
+from ...errors import AgentBusError, StorageFailed, Unauthorized
+from ._broker_url import Endpoint, servers
+from ._jetstream import STREAM_MISSING, ApiError, JetStream
+from ._quorum import Leadership
+from ._reconnect import ConnectionSupervisor
+
+INTERVAL_S = 5.0
+"""Seconds between two probes while storage works."""
+PROBE_S = 2.0
+"""The timeout of one probe."""
+QUORUM_S = 3.0
+"""A leader that has not heard from a majority for this long cannot store. It sends a heartbeat every second."""
+PATIENCE_S = 5.0
+"""Seconds of failure before other servers are tried. Many elections end sooner."""
+DEPOSED_S = 22.0
+"""The same for a transport without streams. It can only ask the cluster's leader whether a stream exists, and a deposed
+leader answers that for up to 20 s."""
+LONGEST_PAUSE_S = 8.0
+"""The maximum number of seconds between two searches for a better server."""
+MAX_PROBED = 8
+CANNOT_STORE = "cannot_store"
+"""The kind of fault under which an outage is logged and counted."""
+_NO_STREAM = "agentbus_probe"
+
+
+class StorageMonitor:
+    """Probes the storage behind the current server of one transport, and moves the connection if that helps.
+
+    Args:
+        jetstream: The transport's JetStream client.
+        links: The transport's connections.
+        visit: Opens a temporary connection to an endpoint, and yields its JetStream client.
+        rng: The source of randomness for jitter.
+    """
+
+    def __init__(
+        self,
+        jetstream: JetStream,
+        links: ConnectionSupervisor,
+        visit: Callable[[Endpoint], AbstractAsyncContextManager[JetStream]],
+        rng: random.Random,
+    ) -> None:
+        self._jetstream = jetstream
+        self._links = links
+        self._visit = visit
+        self._rng = rng
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Start probing if the current server belongs to a JetStream cluster."""
+        if self._task is None and self._links.info.get("cluster") and self._links.info.get("jetstream"):
+            self._task = asyncio.get_running_loop().create_task(self._run(), name="nats-storage-monitor")
+
+    async def stop(self) -> None:
+        """Stop probing."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait((self._task,), timeout=1.0)
+
+    @property
+    def _streams(self) -> list[str]:
+        return list(self._jetstream.used)[-MAX_PROBED:] or [_NO_STREAM]
+
+    async def _run(self) -> None:
+        for number in count():
+            await asyncio.sleep(INTERVAL_S)
+            streams = self._streams
+            with suppress(AgentBusError):  # the connection was lost, and the next one is probed again
+                if self._links.link is not None and not await _works(self._jetstream, streams[number % len(streams)]):
+                    await self._recover()
+
+    async def _recover(self) -> None:
+        """Return when all streams work again, or when the connection has ended."""
+        link, time = self._links.link, asyncio.get_running_loop().time
+        patient_until_s = time() + (PATIENCE_S if self._jetstream.used else DEPOSED_S)
+        searches = 0
+        while link is not None and link is self._links.link:
+            streams = self._streams
+            failed = await _failures(self._jetstream, streams)
+            if not failed:
+                return
+            if time() >= patient_until_s:
+                if not searches:
+                    self._jetstream.wire.note(
+                        CANNOT_STORE,
+                        f"this node cannot store through {link.where}, because no majority of servers answers. Check "
+                        "the servers and the links between them. Live messages may still flow.",
+                    )
+                if better := await self._better_server(link.where, streams, failed):
+                    self._links.move(link, better, f"it is cut off from its cluster, and {better} is not")
+                    return
+                searches += 1
+            await asyncio.sleep(1.0 + backoff_s(searches, 0.5, LONGEST_PAUSE_S, random=self._rng.random))
+
+    async def _better_server(self, current: str, streams: Sequence[str], failed: int) -> str:
+        """Return the address of a server at which fewer of the streams fail, or an empty string."""
+        endpoint = await self._links.endpoint(PROBE_S)
+        others = [server for server in servers(endpoint) if server.where != current]
+        self._rng.shuffle(others)
+        for server in others:
+            only = replace(endpoint, url=server.url, user=server.user, password=server.password, token=server.token)
+            with suppress(AgentBusError):
+                async with self._visit(only) as there:
+                    failed_there = await _failures(there, streams)
+                # An election may have ended meanwhile, so the current server gets another chance.
+                if failed_there < failed and failed_there < await _failures(self._jetstream, streams):
+                    return server.where
+        return ""
+
+
+async def _failures(jetstream: JetStream, streams: Sequence[str]) -> int:
+    """Return the number of streams that do not work."""
+    results = await asyncio.gather(*(_works(jetstream, stream) for stream in streams), return_exceptions=True)
+    for result in results:
+        if isinstance(result, BaseException):
+            raise result
+    return results.count(False)
+
+
+async def _works(jetstream: JetStream, stream: str) -> bool:
+    """Return whether a stream can store. Without the permission to ask, assume that it can. Raises `NotConnected`."""
+    asked_s = asyncio.get_running_loop().time()
+    try:
+        info = await jetstream.api_if_permitted(f"STREAM.INFO.{stream}", {}, "a probe failed", asked_s + PROBE_S)
+    except ApiError as error:
+        return error.number == STREAM_MISSING
+    except StorageFailed:
+        return False
+    except Unauthorized:
+        return True
+    leadership = Leadership.of(info, asked_s)
+    return not leadership.replicated or leadership.quorum_s >= asked_s - QUORUM_S
