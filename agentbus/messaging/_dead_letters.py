@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
+from ..transports._domains import storage_timeout_s
 from ..transports._interface import Inspecting, Job, StoredMessage
 from ..transports._stream_specs import MESSAGE_ID
 from ._bus import Bus
@@ -192,14 +193,14 @@ class DeadLetters:
             await self._asked(give_back(bus, self._streams, found))
         where = bus.subjects.durable(RETURNED, consumer)
         try:
-            await self._port.store(where, event, 0, "", 5.0)
+            await self._port.store(where, event, 0, "", storage_timeout_s(bus.transport))
         except PayloadTooLarge:
             half = len(letter.body) // 2
             identity = f"returned:{bus.node}:{bus.epoch:x}:{number}"
             rest = bus.subjects.durable(REST_TYPE)
             stored = await bus.transport.store(rest, letter.body[half:], message_id=identity, headers={})
             event.body, event.rest = letter.body[:half], stored.sequence
-            await self._port.store(where, event, 0, "", 5.0)
+            await self._port.store(where, event, 0, "", storage_timeout_s(bus.transport))
         await self.drop(number)  # last, so that an earlier failure does not lose the event
 
     async def drop(self, number: int) -> None:

@@ -19,6 +19,8 @@ from ._retry_policy import Attempts, Event, decode_page, encode_page
 PAGES = 64
 ENTRIES = 128
 """The maximum number of events on a page."""
+ATTEMPT_S = 5.0
+"""The timeout of a read or write. It is short, because the event is delivered again after a failure."""
 TRIES = 64
 """How often a write is tried while other nodes write first."""
 LONG_AGO = 50
@@ -120,7 +122,7 @@ class AttemptStore:
 
     async def _read(self, job: Job, page: _Page) -> None:
         await self._ensure()
-        newest = await self._bus.transport.last(self._stream, self._subject(job, "*"))
+        newest = await self._bus.transport.last(self._stream, self._subject(job, "*"), timeout_s=ATTEMPT_S)
         page.stands(*((decode_page(newest.body), newest.sequence) if newest is not None else ({}, 0)))
 
     async def _write(self, job: Job, body: bytes, revision: int) -> int:
@@ -131,6 +133,7 @@ class AttemptStore:
             message_id=f"attempts:{self._bus.node}:{self._bus.epoch:x}:{self._consumer}:{self._writes}",
             expected=revision,
             among=self._subject(job, "*"),
+            timeout_s=ATTEMPT_S,
         )
         return stored.sequence
 

@@ -226,10 +226,11 @@ async def test_a_stream_waits_for_a_server_that_is_still_to_join(
 
     cluster.subscribe("$JS.API.STREAM.CREATE.kv", answer)
     await cluster.flush()
-    await transport.ensure_stream(STREAM, timeout_s=60.0)
+    replicated = replace(STREAM, limits=replace(STREAM.limits, replicas=3))
+    await transport.ensure_stream(replicated, timeout_s=60.0)
     assert not answers
     with pytest.raises(StorageFailed, match="no suitable peers for placement: start more servers, or ask for fewer"):
-        await transport.ensure_stream(STREAM, timeout_s=1.0)  # nobody joins
+        await transport.ensure_stream(replicated, timeout_s=1.0)  # nobody joins
 
 
 async def test_the_largest_value_can_be_stored(nats_servers: Callable[..., NatsServer], connect: Connect) -> None:

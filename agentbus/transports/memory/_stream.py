@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from itertools import islice, zip_longest
 
 from ..._subjects import ALL, check_subject, matches
 from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
-from .._stream_specs import WriteRefused
+from .._stream_specs import ONE, WriteRefused, is_default
 
 ENTRY_BYTES = 16
 """The bytes of sequence number and time that a stored message counts in addition to its subject, headers and body."""
@@ -66,6 +66,8 @@ class MemoryStream:
     """
 
     def __init__(self, spec: StreamSpec) -> None:
+        if is_default(spec.limits.replicas):  # this broker is a single server
+            spec = replace(spec, limits=replace(spec.limits, replicas=ONE))
         self.spec = _checked(spec)
         self.last_sequence = 0
         self._entries: OrderedDict[int, StreamEntry] = OrderedDict()

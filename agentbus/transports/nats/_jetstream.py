@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ..._backoff import backoff_s
@@ -298,12 +298,14 @@ class JetStream:
         *,
         final: tuple[int, ...] = (),
         optional: bool = False,
+        check: Callable[[], Awaitable[None]] | None = None,
     ) -> dict[str, Any]:
         """Send a request with retries, and return the first reply that is not a temporary error.
 
         `headers` may be a function, which is called for each attempt. `first` is the result of an attempt that the
         caller has already made. `final` lists temporary errors that are raised at once. With `optional`, a denied
-        request raises `Unauthorized` on any connection. Raises as `api` does.
+        request raises `Unauthorized` on any connection. `check` is awaited on the connection of each attempt, and may
+        raise to prevent the attempt. Raises as `api` does.
         """
         loop = asyncio.get_running_loop()
         timeouts, pauses, why = 0, 0, ""
@@ -311,6 +313,8 @@ class JetStream:
             pause_s = PAUSE_S
             if first is None and not self.wire.connected:
                 await self.wire.until_connected(deadline)
+            if check is not None:
+                await check()
             until = min(deadline, loop.time() + backoff_s(timeouts, FIRST_TRY_S, LONGEST_TRY_S))
             try:
                 if first is None:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from ...errors import Unauthorized
 from ...observability._loggers import get_logger
-from ._jetstream import JetStream
+from ._jetstream import ApiError, JetStream
 from ._quorum import confirmed
 from ._stream_get_and_delete import get_message
 
@@ -78,7 +78,10 @@ class RestoreDetector:
         known, connection = self._last.get(subject, (None, 0))
         if known is None or connection == self._connection():
             return False
-        lost = await self.check(known, deadline)
+        try:
+            lost = await self.check(known, deadline)
+        except ApiError:  # the stream is missing, and the write will create it again or report that
+            return False
         self._last.pop(subject, None)
         return lost and known.sequence == expected
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -104,8 +104,8 @@ class StreamPublisher:
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             reply = await self._decide(
-                lambda: self._stream.tried(subject, body, marks, what, deadline),
-                (subject, message_id),
+                (subject, body, marks),
+                message_id,
                 {among or subject: expected},
                 what,
                 deadline,
@@ -163,8 +163,8 @@ class StreamPublisher:
         expectations = {write.subject: write.expected for write in writes if write.expected is not None}
         try:
             reply = await self._decide(
-                lambda: self._stream.tried(last.subject, last.body, begin, what, deadline),
-                (last.subject, marks[MESSAGE_ID]),
+                (last.subject, last.body, begin),
+                marks[MESSAGE_ID],
                 expectations,
                 what,
                 deadline,
@@ -184,8 +184,8 @@ class StreamPublisher:
 
     async def _decide(
         self,
-        send: Callable[[], Awaitable[dict[str, Any]]],
-        last: tuple[str, str],
+        message: tuple[str, bytes, Headers | Callable[[], Headers]],
+        message_id: str,
         expectations: dict[str, int],
         what: str,
         deadline: float,
@@ -193,24 +193,26 @@ class StreamPublisher:
         """Send a compare-and-set or a batch, and return its acknowledgement. Raises `Conflict` only if that is certain.
 
         Args:
-            send: Sends the write with retries, and returns the broker's reply.
-            last: The subject and the id of the write's last message.
+            message: The subject, body and headers of the write's last message, as for `JetStream.tried`.
+            message_id: The id of that message.
             expectations: The expected sequence number of each subject that has one.
         """
-        for subject, expected in expectations.items():
-            if await self._restores.expects_lost(subject, expected, deadline):
-                raise Conflict(
-                    f"{what}, because the broker has lost the expected message, probably in a restore. Read the value "
-                    "again before you retry."
-                )
+
+        async def refuse_after_restore() -> None:
+            for subject, expected in expectations.items():
+                if await self._restores.expects_lost(subject, expected, deadline):
+                    raise Conflict(
+                        f"{what}, because the broker has lost the expected message, probably in a restore. Read the "
+                        "value again before you retry."
+                    )
 
         async def attempt() -> dict[str, Any] | ApiError:
             try:
-                return await send()
+                return await self._stream.tried(*message, what, deadline, check=refuse_after_restore)
             except ApiError as error:
                 if error.number not in (_WRONG_LAST, _KNOWN_ID):
                     raise
-                if sequence := await self._known(*last, error.stream, what, deadline):
+                if sequence := await self._known(message[0], message_id, error.stream, what, deadline):
                     return {"stream": error.stream, "seq": sequence, "duplicate": True}
                 if error.number == _KNOWN_ID:
                     raise StorageFailed(
