@@ -167,7 +167,8 @@ class DurableStreams:
                 )
             with suppress(StorageFailed):  # without room, only large events fail
                 await self._create_content(place)
-        await self._transport.ensure_stream(dead)
+        if getattr(self._transport, "makes_streams", True):  # otherwise the node may not even ask for its state
+            await self._transport.ensure_stream(dead)
         self.place, self._ready = place, True
         if self.when_ready is not None:
             self.when_ready()

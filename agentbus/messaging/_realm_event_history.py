@@ -56,7 +56,9 @@ def history_spec(realm: str, replicas: int = REPLICAS) -> StreamSpec:
 
 async def ensure_history(transport: Transport, realm: str, replicas: int = REPLICAS) -> None:
     """Create the history stream. At a hub, it also copies those of the sites. Raises `StorageFailed`."""
-    await transport.ensure_stream(placed_history(await locate(transport, realm), history_spec(realm, replicas)))
+    spec = placed_history(await locate(transport, realm), history_spec(realm, replicas))
+    if getattr(transport, "makes_streams", True):  # otherwise the node may not even ask for the stream's state
+        await transport.ensure_stream(spec, timeout_s=STORE_S)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,6 +25,9 @@ from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTr
 FIRST_TRY_S = 1.0
 """The timeout of the first attempt in seconds. It doubles after each timeout, up to `LONGEST_TRY_S`."""
 LONGEST_TRY_S = 8.0
+QUICK_TRY_S = 2.0
+"""The longest timeout of an attempt that is cheap to repeat. It limits the delay after an election has ended."""
+_CHEAP_BYTES, _CHEAP_PENDING = 65536, 256
 PAUSE_S = 0.1
 """Seconds before a temporary error is retried. The delay doubles each time, up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 1.0
@@ -204,7 +207,14 @@ class JetStream:
                 continue
             # The broker also reports a lack of room or of servers for a stream that exists.
             if refusal.number in (STREAM_DIFFERS, _TOO_FEW_SERVERS, *_NO_ROOM):
-                found = await self._configuration(spec.name, what, deadline)
+                api = self.api_if_permitted if flexible and replicas > 1 else self.api
+                try:
+                    found = await _configuration(api(f"STREAM.INFO.{spec.name}", {}, what, deadline))
+                except Unauthorized:
+                    if api == self.api:
+                        raise
+                    replicas -= 1  # this user can open the stream only by asking for its exact settings
+                    continue
                 if found is not None:
                     return found
             if refusal.number == _TOO_FEW_SERVERS:
@@ -223,14 +233,6 @@ class JetStream:
                 "stop when a server is lost. Add servers or storage, and then pass replicas=3.",
             )
         return None
-
-    async def _configuration(self, stream: str, what: str, deadline: float) -> dict[str, Any] | None:
-        try:
-            return (await self.api(f"STREAM.INFO.{stream}", {}, what, deadline))["config"]
-        except ApiError as error:
-            if error.number != STREAM_MISSING:
-                raise
-            return None
 
     async def state(self, stream: str, deadline: float) -> StreamState:
         """See `Inspecting.stream_state`."""
@@ -309,17 +311,19 @@ class JetStream:
         """
         loop = asyncio.get_running_loop()
         timeouts, pauses, why = 0, 0, ""
+        token = self.inbox.new_token()  # a late reply to an earlier attempt counts too
         while True:
             pause_s = PAUSE_S
             if first is None and not self.wire.connected:
                 await self.wire.until_connected(deadline)
             if check is not None:
                 await check()
-            until = min(deadline, loop.time() + backoff_s(timeouts, FIRST_TRY_S, LONGEST_TRY_S))
+            until = deadline
             try:
                 if first is None:
                     marks = headers() if callable(headers) else headers
-                    first = await self.inbox.ask(self.routed(subject), body, marks, until, optional=optional)
+                    until = min(deadline, loop.time() + backoff_s(timeouts, FIRST_TRY_S, self._longest_try_s(body)))
+                    first = await self.inbox.ask(self.routed(subject), body, marks, until, token, optional=optional)
                 answer, first = first, None
             except NotConnected as error:
                 answer, why = None, str(error)
@@ -346,6 +350,20 @@ class JetStream:
             elif self.wire.connected:
                 await asyncio.sleep(min(backoff_s(pauses, pause_s, LONGEST_PAUSE_S), left))
                 pauses += 1
+
+    def _longest_try_s(self, body: bytes) -> float:
+        cheap = len(body) < _CHEAP_BYTES and self.inbox.waiting < _CHEAP_PENDING and not self.wire.congested
+        return QUICK_TRY_S if cheap else LONGEST_TRY_S
+
+
+async def _configuration(info: Awaitable[dict[str, Any]]) -> dict[str, Any] | None:
+    """Return the configuration from a ``STREAM.INFO`` call, or None if the stream does not exist."""
+    try:
+        return (await info)["config"]
+    except ApiError as error:
+        if error.number != STREAM_MISSING:
+            raise
+        return None
 
 
 def _judged(answer: ApiReply, what: str, final: tuple[int, ...]) -> tuple[dict[str, Any] | None, str, int]:

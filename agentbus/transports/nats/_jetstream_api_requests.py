@@ -34,6 +34,8 @@ class JetStreamTransport(Protocol):
     @property
     def connected(self) -> bool: ...
     @property
+    def congested(self) -> bool: ...
+    @property
     def inbox(self) -> str:
         """The prefix of this connection's private subjects."""
         ...
@@ -121,13 +123,21 @@ class ApiInbox:
         return len(self._waiting)
 
     async def ask(
-        self, subject: str, body: bytes, headers: Headers | None, until: float, *, optional: bool = False
+        self,
+        subject: str,
+        body: bytes,
+        headers: Headers | None,
+        until: float,
+        token: str = "",
+        *,
+        optional: bool = False,
     ) -> ApiReply:
         """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`.
 
-        With `optional`, a denial is reported even if the connection is not limited to a role.
+        The attempts of one call can share a `token` from `new_token`. With `optional`, a denial is reported even if the
+        connection is not limited to a role.
         """
-        token = self._fresh()
+        token = token or self.new_token()
         if optional:
             self._wire.expect_denial(subject, self._prefix + token)
         self._wire.send(subject, body, self._prefix + token, headers)
@@ -138,14 +148,15 @@ class ApiInbox:
 
     async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float) -> ApiReply:
         """Like `ask`, but with headers that are already encoded."""
-        token = self._fresh()
+        token = self.new_token()
         self._wire.ask(((subject, body, self._prefix + token, block),))
         try:
             return await self._waited(token, until)
         finally:
             self._waiting.pop(token, None)
 
-    def _fresh(self) -> str:
+    def new_token(self) -> str:
+        """Return the last token of a new reply subject. Raises `StorageFailed` if too many requests are pending."""
         if len(self._waiting) >= MOST:
             raise StorageFailed(f"{MOST} messages are already waiting to be stored. Store fewer at once.")
         self._next += 1

@@ -86,6 +86,8 @@ class StorageMonitor:
         for number in count():
             await asyncio.sleep(INTERVAL_S)
             streams = self._streams
+            if not self._jetstream.used and not self._jetstream.wire.makes_streams:
+                continue  # a role may ask only about the realm's own streams
             with suppress(AgentBusError):  # the connection was lost, and the next one is probed again
                 if self._links.link is not None and not await _works(self._jetstream, streams[number % len(streams)]):
                     await self._recover()
