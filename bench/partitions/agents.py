@@ -1,0 +1,130 @@
+"""The agents that every host runs. They record what they do."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator
+
+from google.protobuf.wrappers_pb2 import StringValue as Text
+
+from agentbus import Agent, AgentBusError, Context, cooperative, on, rpc
+from agentbus.faults import Fault
+from agentbus.sharding import ShardWorker
+from agentbus.storage import CheckpointedAgent
+
+from .history import HOSTS, VICTIM, Recorder
+from .promises import CHUNKS
+
+LONG_S = 100.0
+"""How long host 1 keeps the key ``long``. This outlasts the first expiry of its lock in any fault."""
+_STEP_S = 0.2
+
+
+class Desk(Agent):
+    """Handles durable events, fault reports, and requests whose key is locked in the whole realm."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    @on(Text, durable="desks")
+    async def event(self, event: Text, ctx: Context) -> None:
+        self._recorder.note("handled", id=event.value)
+
+    @on(Fault, topic="{node}")
+    async def fault(self, fault: Fault, ctx: Context) -> None:
+        if not fault.recovered:
+            self._recorder.note("blame", node=fault.node, why=fault.kind)
+
+    @rpc(Text, Text, key=lambda request: request.value.split()[0], key_scope="realm")
+    async def locked(self, request: Text, ctx: Context) -> Text:
+        """Handle ``KEY CALLER``. Host 1 keeps the key ``long`` for its own request, so that a fault finds it inside."""
+        began_s, (key, caller) = time.monotonic(), request.value.split()
+        stays = key == "long" and caller == self._recorder.host == VICTIM
+        try:
+            if stays:
+                self._recorder.note("entered")
+            await asyncio.sleep(LONG_S if stays else _STEP_S)
+        finally:
+            self._recorder.note("inside", began_s=began_s, key=key)
+        return request
+
+
+class Writer(Agent):
+    """Answers durable turns in several steps."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    @rpc(Text, Text, durable=True)
+    async def write(self, order: Text, ctx: Context) -> AsyncIterator[Text]:
+        for chunk in CHUNKS:
+            await ctx.step(chunk, asyncio.sleep, _STEP_S)
+            yield Text(value=chunk)
+        self._recorder.note("finished", id=order.value)
+
+
+class Courier(Agent):
+    """Bids for jobs. Host 1 is the cheapest, so a fault hits the usual winner."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    @cooperative(Text, Text)
+    async def deliver(self, job: Text, ctx: Context) -> Text:
+        self._recorder.note("delivered", id=job.value)
+        return job
+
+    @deliver.cost
+    def cost(self, job: Text) -> float:
+        return 1.0 + HOSTS.index(self._recorder.host)
+
+
+class Tally(ShardWorker):
+    """Answers each input with ``SHARD POSITION INPUT``, where the position counts the inputs of that shard."""
+
+    def begin(self, shard: int) -> list[int]:
+        return [shard, 0]
+
+    def step(self, state: list[int], batch: bytes) -> bytes:
+        state[1] += 1
+        return b"%d %d %b" % (state[0], state[1], batch)
+
+    def snapshot(self, state: list[int]) -> bytes:
+        return json.dumps(state).encode()
+
+    def restore(self, data: bytes) -> list[int]:
+        return json.loads(data)
+
+
+class Counter(CheckpointedAgent):
+    """Counts its attempts to save, so that every checkpoint differs from the one before.
+
+    Attributes:
+        counted: The number of increments in this process. Unlike `count`, a restore does not change it.
+        restored: The count in the checkpoint with which the agent started.
+    """
+
+    checkpoint_every_s = 1.0
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+        self.count = self.counted = self.restored = 0
+
+    def snapshot(self) -> bytes:
+        return b"%d" % self.count
+
+    def restore(self, state: bytes) -> None:
+        self.count = self.restored = int(state)
+
+    async def save_checkpoint(self, ctx: Context) -> None:
+        began_s = time.monotonic()
+        self.count += 1
+        self.counted += 1
+        try:
+            await super().save_checkpoint(ctx)
+        except AgentBusError as error:
+            self._recorder.note("save", began_s=began_s, error=type(error).__name__, text=str(error))
+            raise
+        self._recorder.note("save", began_s=began_s)
