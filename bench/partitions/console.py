@@ -30,6 +30,7 @@ from .servers import server_name, server_url
 _ASK_S = 5.0
 _POLL_S = 0.5
 _ELECT_S = 20.0
+_STEADY_POLLS = 3
 
 
 async def ask(transport: NatsTransport, call: str, request: dict[str, Any]) -> dict[str, Any]:
@@ -69,6 +70,17 @@ async def elect(transport: NatsTransport, server: str) -> None:
                 await asyncio.sleep(_POLL_S)
 
 
+async def until_caught_up(transport: NatsTransport) -> None:
+    """Wait until every stream has a leader, and all its replicas have been current for a few seconds."""
+    good_polls = 0
+    while good_polls < _STEADY_POLLS:
+        await asyncio.sleep(1)
+        groups = [stream["cluster"] for stream in await streams(transport)]
+        replicas = [replica for group in groups for replica in group.get("replicas", ())]
+        whole = all(group.get("leader") for group in groups) and all(replica["current"] for replica in replicas)
+        good_polls = good_polls + 1 if whole else 0
+
+
 def stream_user(realm: RealmFolder, url: str) -> NatsTransport:
     pair, jwt = realm.streams_user(int(time.time()))
     tls = trusting(realm.public)
@@ -90,6 +102,8 @@ async def main(folder: Path) -> None:
         async for command in commands(recorder):
             if command == "elect":
                 await elect(transport, server_name("s1"))
+            elif command == "catch up":
+                await until_caught_up(transport)
             found = await streams(transport)
             if command == "start" and identities:
                 identity = Identity.load(enroller / "enroller.id")

@@ -175,11 +175,12 @@ class Host:
         last = await self._log.append(Record(at_us=0, kind=Kind.DECIDED, agent="desk", type="bench.end"))
         store = self._log_store()
         await store.open(self._node.transport, REALM)
-        for attempt in itertools.count(1):
+        polls = itertools.count(1)
+        while True:
             await asyncio.sleep(2)
             copy = Path(tempfile.mkdtemp(prefix=f"audit-{self._name}-", dir=self._folder))
             checkpoint = await download(store, copy)
-            if checkpoint.size > (last or 0) or attempt == _POLLS:
+            if checkpoint.size > (last or 0) or next(polls) == _POLLS:
                 break
         report = verify(copy, [Key.of(self._signer)])
         subjects = [read_record(entry).subject for _index, entry in Reader(copy, checkpoint.size).records()]

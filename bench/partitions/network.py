@@ -6,6 +6,7 @@ The bridge is in a namespace of its own and leads nowhere else, so no packet rea
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -109,9 +110,18 @@ class Network:
 
     def peers(self, place: str) -> set[str]:
         """Return the places to which a place has an established TCP connection."""
-        lines = self._run(place, "ss", "-Htn", "state", "established").splitlines()
-        addresses = {line.split()[-1].rpartition(":")[0] for line in lines}
+        addresses = {remote.rpartition(":")[0] for _local, remote in self._connections(place)}
         return {other for other, address in ADDRESSES.items() if address in addresses}
+
+    def shared_connections(self, first: str, second: str) -> int:
+        """Count the TCP connections between two places that both ends consider established."""
+        return len(self._connections(first) & {(remote, local) for local, remote in self._connections(second)})
+
+    def _connections(self, place: str) -> set[tuple[str, str]]:
+        """Return the local and the remote ``ADDRESS:PORT`` of each established TCP connection."""
+        text = self._run(place, "ss", "-Htn", "state", "established")
+        rows = [re.findall(r"(\d+\.\d+\.\d+\.\d+)]?(:\d+)", line) for line in text.splitlines()]
+        return {("".join(local), "".join(remote)) for local, remote in rows}  # an address may be mapped to IPv6
 
     def _install(self, rules: Sequence[tuple[str, str]]) -> None:
         for place in (*SERVERS, *AGENTS):

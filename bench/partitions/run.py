@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import product
+from itertools import combinations, product
 from pathlib import Path
 
 from agentbus.transports.embedded._guardian_launcher import find_server
@@ -26,12 +26,14 @@ from .network import AGENTS, CONSOLE, SERVERS, Network, RunFailed, require_tools
 from .promises import MUST_RESUME, sees_everybody, unhandled_events
 from .servers import configure_plain, configure_realm, server_home
 
-CALM_S = 15.0
-"""The shortest recovery. The majority pauses again when a server returns, and that pause belongs to the figures."""
+CALM_S = 10.0
+"""The shortest recovery."""
 PATIENCE_S = 150.0
 """The longest wait for a command, or for the work to resume after a fault."""
 _PREPARE_S = 40.0
 _POLL_S = 0.5
+_ROUTES = 4
+"""The connections between two servers: a pool of three, and one for the system account."""
 _PLACES = {**dict(zip(HOSTS, AGENTS, strict=True)), OPERATOR: CONSOLE}
 
 
@@ -110,8 +112,9 @@ class _Runner:
         self._wait(lambda: False, self._plan.duration_s or fault.duration_s)
         self._end(fault)
         healed_s = time.monotonic()
-        self._wait(lambda: False, CALM_S)
-        self._wait(lambda: not self._idle(healed_s + CALM_S / 2), PATIENCE_S)
+        self._await_whole_cluster()
+        whole_s = time.monotonic()
+        self._wait(lambda: time.monotonic() > healed_s + CALM_S and not self._idle(whole_s), PATIENCE_S)
         self._stalled |= self._idle(healed_s)  # so that one lasting failure does not delay every later fault
         self._recorder.note("episode", began_s=began_s, fault=name, healed_s=healed_s)
 
@@ -140,6 +143,13 @@ class _Runner:
             self._processes[place].send_signal(signal.SIGCONT)
         else:
             self._start_server(place)
+
+    def _await_whole_cluster(self) -> None:
+        """Wait until server 1 is back. Its return can pause the majority again, which belongs to the figures."""
+        for pair in combinations(SERVERS, 2):
+            if not self._wait(lambda pair=pair: self._network.shared_connections(*pair) >= _ROUTES, PATIENCE_S):
+                raise RunFailed(f"the servers {' and '.join(pair)} do not reconnect. See the logs in {self._folder}.")
+        self._require("catch up", OPERATOR)
 
     def _send_hosts_home(self) -> None:
         """Make each node reconnect to the server of its own host, by refusing its connections to the other servers."""
