@@ -17,8 +17,6 @@ from agentbus.storage import CheckpointedAgent
 from .history import HOSTS, VICTIM, Recorder
 from .promises import CHUNKS
 
-LONG_S = 100.0
-"""How long host 1 keeps the key ``long``. This outlasts the first expiry of its lock in any fault."""
 _STEP_S = 0.2
 
 
@@ -27,6 +25,12 @@ class Desk(Agent):
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
+        self._released = asyncio.Event()
+
+    def release(self) -> None:
+        """End the handler that keeps the key ``long``."""
+        self._released.set()
+        self._released = asyncio.Event()
 
     @on(Text, durable="desks")
     async def event(self, event: Text, ctx: Context) -> None:
@@ -45,7 +49,9 @@ class Desk(Agent):
         try:
             if stays:
                 self._recorder.note("entered")
-            await asyncio.sleep(LONG_S if stays else _STEP_S)
+                await self._released.wait()
+            else:
+                await asyncio.sleep(_STEP_S)
         finally:
             self._recorder.note("inside", began_s=began_s, key=key)
         return request

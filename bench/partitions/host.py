@@ -48,7 +48,7 @@ class Host:
         self._folder, self._name, self._tasks = folder, name, tasks
         self._fake_confirmed_reads = fake_confirmed_reads
         self._running: dict[str, asyncio.Task[None]] = {}
-        self._counter = Counter(self.recorder)
+        self._counter, self._desk = Counter(self.recorder), Desk(self.recorder)
         self._signer = Ed25519(f"example.org/{name}")
         self._log = Ledger(self._log_store(), self._signer, witnesses={}, hear=False)
         self._node = self._new_node(self._agents())
@@ -84,6 +84,7 @@ class Host:
     async def claim(self) -> None:
         """Try to get the lease and the key ``long``."""
         self._lease.want()
+        self._desk.release()
         self._spawn("long key", self._workloads.contend_for_long_key())
 
     async def contend(self) -> None:
@@ -112,6 +113,7 @@ class Host:
     async def succeed(self) -> None:
         """Stop the node, and record the count with which a successor of its counter starts."""
         self.cancel("watch")
+        self._desk.release()
         await self.stack.aclose()
         successor = Counter(self.recorder)
         async with self._new_node({f"counter-{self._name}": successor}):
@@ -144,7 +146,7 @@ class Host:
         return {
             "membership": Membership(lan()),
             "healer": healer,
-            "desk": Desk(self.recorder),
+            "desk": self._desk,
             "writer": Writer(self.recorder),
             f"courier-{self._name}": Courier(self.recorder),
             f"tally-{self._name}": Tally(SHARDED_JOB),

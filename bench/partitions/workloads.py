@@ -21,7 +21,7 @@ from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket
 from agentbus.storage.leases import Lease
 
-from .agents import LONG_S, Writer
+from .agents import Writer
 from .history import Recorder, next_host
 from .servers import JOB, REALM
 
@@ -30,6 +30,8 @@ REGISTER = "register"
 """The key on which all hosts compete with compare-and-set."""
 _RETRY_S = 0.5
 _HOLD_S = 2.0
+_LONG_S = 120.0
+"""The timeout of a request for the key ``long``. It outlasts the preparation of a fault and the fault itself."""
 
 Facts = Mapping[str, object]
 Call = Callable[[str], Awaitable[object]]
@@ -83,7 +85,7 @@ class Workloads:
 
     async def contend_for_long_key(self) -> None:
         """Request the key ``long`` until this task is cancelled."""
-        await self._repeat("long lock", 1.0, partial(self._lock, "long", LONG_S + 10))
+        await self._repeat("long lock", 0.3, partial(self._lock, "long", _LONG_S))
 
     async def watch(self) -> None:
         """Record the changes of the register until this task is cancelled."""
