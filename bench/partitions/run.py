@@ -31,6 +31,7 @@ CALM_S = 10.0
 PATIENCE_S = 150.0
 """The longest wait for a command, or for the work to resume after a fault."""
 _PREPARE_S = 40.0
+_CLAIMS, _CLAIM_S = 8, 5.0
 _POLL_S = 0.5
 _ROUTES = 4
 """The connections between two servers: a pool of three, and one for the system account."""
@@ -95,12 +96,11 @@ class _Runner:
         """Give host 1 and its server everything that a fault can take away, and wait until all work flows."""
         self._send_hosts_home()
         self._require("stand_back", *MAJORITY)
-        claimed_s = time.monotonic()
-        self._require("claim", VICTIM)
         self._require("elect", OPERATOR)
         elected_s = time.monotonic()
-        if not self._wait(lambda: self._victim_holds_all(claimed_s) and not self._idle(elected_s), _PREPARE_S):
-            self._recorder.note("unprepared", holds=self._victim_holds_all(claimed_s), idle=[*self._idle(elected_s)])
+        holds = any(self._claim() for _ in range(_CLAIMS))
+        if not self._wait(lambda: not self._idle(elected_s), _PREPARE_S) or not holds:
+            self._recorder.note("unprepared", holds=holds, idle=[*self._idle(elected_s)])
         self._require("contend", *MAJORITY)
 
     def cause(self, name: str) -> None:
@@ -158,6 +158,12 @@ class _Runner:
         if not self._wait(lambda: all(self._network.peers(place) == {homes[place]} for place in homes), PATIENCE_S):
             raise RunFailed(f"a node does not connect to its own server. See the logs in {self._folder}.")
         self._network.heal()
+
+    def _claim(self) -> bool:
+        """Let host 1 take the lease and the key. A request can be lost on a connection that has just been reset."""
+        claimed_s = time.monotonic()
+        self._require("claim", VICTIM)
+        return self._wait(lambda: self._victim_holds_all(claimed_s), _CLAIM_S)
 
     # Evidence in the history.
 

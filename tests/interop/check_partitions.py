@@ -20,7 +20,7 @@ def namespaces():
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_minority_partition_breaks_no_promise_and_the_work_resumes(tmp_path):
-    run(tmp_path, Plan(faults=["minority"], duration_s=25))
+    run(tmp_path, Plan(faults=["minority"]))
     history = History().read(tmp_path)
     (episode,) = history.episodes()
     assert [finding for finding in check(history) if isinstance(finding.rule, Promise)] == []
