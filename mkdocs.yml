@@ -83,6 +83,7 @@ nav:
           - guides/hire.md
           - guides/smart-contracts.md
       - Fault tolerance:
+          - guides/failures.md
           - guides/membership.md
           - guides/detection.md
           - guides/healing.md
