@@ -137,3 +137,14 @@ def test_senders_beyond_the_limit_share_a_turn() -> None:
     heard = [at(*mailbox.take())[0] for _ in range(LINES + 50)]
     assert len(set(heard)) == LINES + 50
     assert not mailbox.waiting
+
+
+def test_a_sender_in_the_shared_queue_keeps_its_order_when_a_queue_becomes_free() -> None:
+    mailbox = FairMailbox(10 * LINES)
+    for number in range(LINES):
+        mailbox.put(arrival(f"s{number}", 0, 1))
+    mailbox.put(arrival("late", 0, 3))
+    for _ in range(LINES):
+        mailbox.take()
+    mailbox.put(arrival("late", 3, 1))
+    assert [at(*mailbox.take()) for _ in range(4)] == [("late", number) for number in range(4)]

@@ -10,11 +10,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
+from agentbus.approvals import two_of
 from agentbus.errors import Unauthorized
 from agentbus.security.approvals import Answer, ApprovalsConfig, Outcome, signed_answer, verified_answer
 from agentbus.security.approvals._codec import decode_answer
 from agentbus.security.approvals._machine import PendingApprovals
-from agentbus.security.approvals._model import Answered, Asked, Call, Decided, Gone, Refusal, Subject, Tick, Why
+from agentbus.security.approvals._model import Agreed, Answered, Asked, Call, Decided, Gone, Refusal, Subject, Tick, Why
 
 from .world import ANNA, MALLORY
 
@@ -61,6 +62,21 @@ def test_each_particular_counts(name: str) -> None:
     (refusal,) = docket.handle(answered(replace(SUBJECT, **{name: other})), 1.0)
     assert refusal == Refusal(Why.MISMATCH, f"call 1: this was signed for another {name}")
     assert len(docket) == 1
+
+
+@pytest.mark.parametrize(("by", "key"), [("alias", b"first"), ("anna", b"second")], ids=["same key", "same name"])
+def test_two_approvals_with_the_same_key_or_name_count_as_one_person(by: str, key: bytes) -> None:
+    about = replace(SUBJECT, approval=two_of("payments", "audit"))
+    approval = replace(answered(about), key=b"first", names=frozenset({"payments", "audit"}))
+    docket = PendingApprovals(SMALL)
+    docket.handle(Asked(call(about)), 0.0)
+    assert docket.handle(approval, 1.0) == [Agreed(call(about), "anna")]
+
+    refusal = Refusal(Why.DECIDED, f"call 1: {by} has already approved, so another person must approve")
+    assert docket.handle(replace(approval, by=by, key=key), 2.0) == [refusal]
+
+    decided = Decided(call=call(about), outcome=Outcome.APPROVED, reason="so; so", by="anna and bert")
+    assert docket.handle(replace(approval, by="bert", key=b"third"), 3.0) == [decided]
 
 
 def test_time_decides_and_a_late_answer_does_not() -> None:
