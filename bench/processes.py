@@ -10,6 +10,7 @@ import json
 import os
 import sys
 import tempfile
+from asyncio import create_subprocess_exec
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -97,7 +98,7 @@ async def child(
     """
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     with tempfile.NamedTemporaryFile(prefix="bench-", suffix=".log") as errors:
-        process = await asyncio.create_subprocess_exec(
+        process = await create_subprocess_exec(
             *(python, "-m", "bench.child", target, json.dumps(options), str(deadline_s)),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,

@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
+import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from bench import processes
+from tests.cli import forked
 from tests.nats_server import NatsServer
+
+
+@pytest.fixture(autouse=True)
+def forked_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start the benchmarks' child processes from the fork server, unless they need another interpreter."""
+
+    async def start(python: str, *arguments: str, **options: Any) -> forked.Forked | asyncio.subprocess.Process:
+        if python != sys.executable:
+            return await asyncio.create_subprocess_exec(python, *arguments, **options)
+        return await forked.start(["python", *arguments], **options)
+
+    monkeypatch.setattr(processes, "create_subprocess_exec", start)
 
 
 @pytest.fixture

@@ -21,6 +21,11 @@ PATIENCE_S = 60.0
 """Seconds that a busy machine may take for anything."""
 
 
+@pytest.fixture
+def forked_children() -> None:
+    """Replace the fixture of conftest.py, so that these tests start new interpreters, as the benchmarks do."""
+
+
 async def test_parent_and_child_talk_and_what_the_child_prints_does_not_disturb() -> None:
     async with child(f"{ROLES}:greet", {"name": "Ada"}) as greeter:
         assert (await greeter.expect("ready"))["name"] == "Ada"

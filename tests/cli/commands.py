@@ -120,7 +120,9 @@ async def finish(process: asyncio.subprocess.Process | Forked, stdin: str | None
 
 async def agentbus(*words: str, cwd: Path = ROOT, stdin: str = "", env: Mapping[str, str] | None = None) -> Ended:
     """Runs the command to its end."""
-    return await finish(await forked.start(words, cwd=cwd, environment=env or environment(), stdin=stdin.encode()))
+    return await finish(
+        await forked.start(("agentbus", *words), cwd=cwd, env=env or environment(), stdin=stdin.encode())
+    )
 
 
 @asynccontextmanager
@@ -128,7 +130,7 @@ async def running(
     *words: str, cwd: Path = ROOT, env: Mapping[str, str] | None = None, stdout: int = asyncio.subprocess.PIPE
 ) -> AsyncIterator[Forked]:
     """The command while it runs; killed at the end if it still does."""
-    process = await forked.start(words, cwd=cwd, environment=env or environment(), stdout=stdout)
+    process = await forked.start(("agentbus", *words), cwd=cwd, env=env or environment(), stdout=stdout)
     try:
         yield process
     finally:

@@ -1,8 +1,8 @@
 """The Python blocks of docs/ and of the examples' pages run.
 
 A page's blocks run from top to bottom as one program, in a separate process with its own brokers. Pages of docs/ run
-against an installed wheel, without the checkout. The tutorial's steps run as separate files. The blocks of README.md
-run in tests/test_install.py.
+against an installed wheel, without the checkout. The tutorial's steps run as separate files, each in a new
+interpreter. The blocks of README.md run in tests/test_install.py.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli import forked
 from tests.wheel import unpacked
 
 ROOT = Path(__file__).parents[2]
@@ -47,15 +48,13 @@ def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mappin
     script = tmp_path / "page.py"
     script.write_text(program(page))
     runner = f"import runpy; runpy.run_path({str(script)!r}, run_name='page')"
-    path = f"{installed['PYTHONPATH']}{os.pathsep}{ROOT}" if page.is_relative_to(ROOT / "examples") else None
-    done = subprocess.run(
-        [sys.executable, "-S", "-W", "error", "-c", runner],
+    path = installed["PYTHONPATH"] + (f"{os.pathsep}{ROOT}" if page.is_relative_to(ROOT / "examples") else "")
+    done = forked.run(
+        ["python", "-W", "error", "-c", runner],
         cwd=tmp_path,
-        env={**installed, "AGENTBUS_HOME": str(tmp_path / "home"), **({"PYTHONPATH": path} if path else {})},
-        capture_output=True,
-        text=True,
-        timeout=150,
-        check=False,
+        env={**installed, "AGENTBUS_HOME": str(tmp_path / "home"), "PYTHONPATH": path},
+        only_path=path,
+        timeout_s=150,
     )
     assert done.returncode == 0, f"{page.name}:\n{done.stdout}\n{done.stderr}"
 

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.cli import forked
+
 ROOT = Path(__file__).parents[2]
 WITHIN_S = 150.0
 """Seconds within which a program ends, or does what is awaited, however busy the machine is: no more than an end to
@@ -37,7 +39,7 @@ def environment(home: Path, url: str | None = None) -> dict[str, str]:
 
 
 def start(module: str, *words: str, home: Path, url: str | None = None) -> subprocess.Popen[str]:
-    """Starts ``python -m module words``."""
+    """Start ``python -m module words`` in a new interpreter."""
     return subprocess.Popen(
         [sys.executable, "-W", "error", "-m", module, *words],
         cwd=ROOT,
@@ -60,8 +62,10 @@ def finish(process: subprocess.Popen[str]) -> Done:
 
 
 def run(module: str, *words: str, home: Path, url: str | None = None) -> Done:
-    """Runs a program to its end."""
-    return finish(start(module, *words, home=home, url=url))
+    """Run ``python -m module words`` to its end, from the fork server."""
+    command = ["python", "-W", "error", "-m", module, *words]
+    done = forked.run(command, cwd=ROOT, env=environment(home, url), timeout_s=WITHIN_S)
+    return Done(done.returncode, done.stdout, done.stderr)
 
 
 def processes_with(text: str, *, parent: int | None = None) -> dict[int, str]:
