@@ -2,8 +2,7 @@
 
 import asyncio
 import json
-import subprocess
-import sys
+import os
 import time
 from contextlib import asynccontextmanager
 
@@ -16,6 +15,8 @@ from agentbus import Agent, Node, StreamLimits
 from agentbus.messaging import _durable_stream_monitor as stream_watch
 from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
+from tests.cli import forked
+from tests.cli.commands import ROOT
 from tests.nats_server import NatsServer
 from tests.security.realms.world import World
 from tests.waiting import until
@@ -24,8 +25,8 @@ DEAD, LOG, DAY_NS = "agentbus_default_dead", "agentbus_default_log", 86400 * 10*
 
 
 async def agentbus(*words):
-    command = [sys.executable, "-m", "agentbus", *map(str, words), "--json"]
-    return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
+    command = ["agentbus", *map(str, words), "--json"]
+    return await asyncio.to_thread(forked.run, command, cwd=ROOT, env=os.environ, timeout_s=150)
 
 
 async def doctor(*words):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli import forked
 from tests.nats_server import free_cluster_port
 
 ROOT = Path(__file__).parents[2]
@@ -24,6 +26,8 @@ PAGES = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("identities", "ope
 """In this order: the second one goes on with the last realm of the first."""
 BLOCK = re.compile(r"^```console\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 MODULE = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+PLAIN = re.compile(r"agentbus [\w ./:,=@-]*(#.*)?")
+"""A command that needs no shell, so the fork server can run it."""
 PORT = "4443"
 WITHIN_S = 120.0
 
@@ -69,20 +73,26 @@ class Shell:
             return
         deadline = time.monotonic() + WITHIN_S
         while True:  # what has just been started in the background may not be up yet
-            done = subprocess.run(
-                ["bash", "-c", command],
-                cwd=self.folder,
-                env=self._environment,
-                capture_output=True,
-                text=True,
-                timeout=150,
-                check=False,
-            )
+            done = self._finish(command)
             missing = [pattern.pattern for pattern in wanted if not pattern.search(done.stdout)]
             if done.returncode == 0 and not missing:
                 return
             assert time.monotonic() < deadline, f"{command}\n{done.stdout}\n{done.stderr}\nmissing: {missing}"
             time.sleep(0.2)
+
+    def _finish(self, command: str) -> subprocess.CompletedProcess[str]:
+        if PLAIN.fullmatch(command):
+            words = shlex.split(command, comments=True)
+            return forked.run(words, cwd=self.folder, env=self._environment, timeout_s=150)
+        return subprocess.run(
+            ["bash", "-c", command],
+            cwd=self.folder,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            timeout=150,
+            check=False,
+        )
 
     def _start(self, command: str, wanted: list[re.Pattern[str]]) -> None:
         output = self.folder / f"background-{len(self._running)}.out"
