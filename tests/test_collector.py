@@ -7,6 +7,8 @@ import gc
 import subprocess
 import sys
 
+import pytest
+
 from agentbus import Node
 from agentbus.collector import short_pauses
 from agentbus.runtime._run_entry_point import host
@@ -21,6 +23,7 @@ def test_garbage_in_cycles_takes_bounded_memory() -> None:
     assert most < 4
 
 
+@pytest.mark.slow
 def test_objects_are_set_aside_in_the_block_only() -> None:
     before = gc.get_threshold(), list(gc.callbacks)
     ticks = iter(range(1_000_000))
@@ -31,6 +34,7 @@ def test_objects_are_set_aside_in_the_block_only() -> None:
     assert (gc.get_threshold(), list(gc.callbacks)) == before
 
 
+@pytest.mark.slow
 def test_a_quick_collection_sets_nothing_aside() -> None:
     with short_pauses(clock=lambda: 0.0):
         assert gc.get_freeze_count() == 0
@@ -47,6 +51,7 @@ def test_a_collector_that_is_switched_off_is_left_alone() -> None:
         gc.enable()
 
 
+@pytest.mark.slow
 def test_a_program_of_agents_has_short_pauses() -> None:
     usual, seen = gc.get_threshold(), list[tuple[int, int, int]]()
 

@@ -197,6 +197,7 @@ async def test_a_command(words: list[str], text: str, tmp_path: Path) -> None:
     assert text in ended.err
 
 
+@pytest.mark.slow
 async def test_a_server_that_is_not_there() -> None:
     with socket.socket() as taken:  # bound, and nobody listens
         taken.bind(("127.0.0.1", 0))

@@ -82,6 +82,7 @@ def installed(request: pytest.FixtureRequest, tmp_path: Path) -> Installed:
     return Installed(tmp_path, request.param(tmp_path / "from"))
 
 
+@pytest.mark.slow
 def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
     [program] = [text for language, text in BLOCKS if language == "python" and "Greeter" in text]
     (installed.folder / "hello.py").write_text(program)
@@ -94,6 +95,7 @@ def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
     assert where.startswith(str(installed.bin.parent))
 
 
+@pytest.mark.slow
 def test_the_bidding_program_of_the_readme_prints_what_the_readme_shows(tmp_path):
     [program] = [text for language, text in BLOCKS if language == "python" and "@hybrid" in text]
     (tmp_path / "bids.py").write_text(program)

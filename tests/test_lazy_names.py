@@ -42,6 +42,7 @@ def test_an_upward_name_is_the_one_that_checkers_see() -> None:
         getattr(_upward, "Thermostat")  # noqa: B009 - checkers know that it is not there
 
 
+@pytest.mark.slow
 def test_hints_can_be_read_without_the_extras_that_they_name() -> None:
     code = "import sys; sys.modules['pydantic'] = None; import agentbus, typing; hints = typing.get_type_hints"
     assert python(f"{code}; print(hints(agentbus.Context.tools)['return'])") == "collections.abc.Sequence[typing.Any]\n"
@@ -61,6 +62,7 @@ def python(code: str, *options: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_rooms_are_there_without_being_imported() -> None:
     assert (
         python("import agentbus; print(agentbus.errors.Busy.__name__, agentbus.middleware.stack.__name__)")
@@ -75,6 +77,7 @@ def test_what_is_not_there_is_named() -> None:
         exec("from agentbus import Thermostat")
 
 
+@pytest.mark.slow
 def test_an_upward_call_reports_its_missing_extra() -> None:
     code = """
 import sys

@@ -19,6 +19,7 @@ from .waiting import until
 ARRIVALS = st.lists(st.tuples(st.floats(0.0, 5.0), st.integers(1, 40)), min_size=1, max_size=60)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(per_s=st.floats(0.1, 100.0), burst=st.integers(1, 50), arrivals=ARRIVALS)
 def test_no_span_of_time_lets_more_pass_than_the_burst_and_the_rate(
@@ -36,6 +37,7 @@ def test_no_span_of_time_lets_more_pass_than_the_burst_and_the_rate(
             assert total <= burst + per_s * (end - start) + 1e-6
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(per_s=st.floats(1.0, 100.0), burst=st.integers(1, 20), count=st.integers(1, 60))
 def test_who_keeps_to_the_rate_is_never_refused(per_s: float, burst: int, count: int) -> None:

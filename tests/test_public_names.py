@@ -3,6 +3,8 @@
 import ast
 from collections import Counter
 
+import pytest
+
 from .public_names import PACKAGE, STORED, listing, public_modules
 
 
@@ -19,6 +21,7 @@ def test_the_public_names_are_the_stored_ones():
     assert listing() == STORED.read_text(), "If the change is intended, run `make reference`."
 
 
+@pytest.mark.slow
 def test_no_two_private_classes_share_a_name():
     public = {line.rpartition(".")[2] for line in STORED.read_text().split()}
     files = [file for file in PACKAGE.rglob("*.py") if file.name != "_model.py" and "project" not in file.parts]

@@ -145,6 +145,7 @@ def test_what_is_no_event_has_no_topic() -> None:
     assert CITY.topic(CITY.agent("hall", READING)) == ""
 
 
+@pytest.mark.slow
 @given(name=st.lists(st.from_regex(r"[A-Za-z_][A-Za-z0-9_]*", fullmatch=True), min_size=1).map(".".join))
 def test_a_type_has_one_token_and_comes_back(name: str) -> None:
     assert "." not in type_token(name)

@@ -42,6 +42,7 @@ def test_every_node_knows_count_sum_mean_variance_and_extrema(mode: str, loss: f
         assert (estimate.minimum, estimate.maximum) == (min(values), max(values))
 
 
+@pytest.mark.slow
 def test_the_variance_shrinks_as_jelasity_says() -> None:
     rounds = Rounds(LONG, seed=1)
     fleet(1_000, rounds)
@@ -58,6 +59,7 @@ def test_the_variance_shrinks_as_jelasity_says() -> None:
     assert (variance() / before) ** 0.1 == pytest.approx(0.3033, abs=0.02)
 
 
+@pytest.mark.slow
 def test_quantiles_of_all_nodes_scores_are_known_to_each() -> None:
     rng = Random(4)
     rounds = Rounds(LONG, seed=2, loss=0.05)

@@ -18,6 +18,7 @@ def test_a_figure_is_decided_by_its_seed(name: str) -> None:
     assert 0 < one.median < 20
 
 
+@pytest.mark.slow
 def test_the_boards_are_full_and_the_same_when_it_is_over() -> None:
     async def scenario(sim: Simulation) -> None:
         team = await blackboard.gathered(sim, 3)
@@ -29,6 +30,7 @@ def test_the_boards_are_full_and_the_same_when_it_is_over() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_it_runs_and_writes(tmp_path: Path) -> None:
     target = tmp_path / "out.json"
     assert blackboard.main(["--seeds", "1", "--sizes", "4", "--only", "one", "rest", "--json", str(target)]) == 0

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from bench.conversing_kills import ground
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_killed_turn_ends_and_pays_for_no_finished_step_twice() -> None:

@@ -21,6 +21,7 @@ SHORT = Settings(realm="load-test", agents=3, rate=400.0, payload=200, duration_
 STALL_S = 0.6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pattern", "processes"),
     [*((pattern, 0) for pattern in PATTERNS), ("request", 1), ("publish", 2), ("durable", 2)],
@@ -38,6 +39,7 @@ async def test_every_message_is_accounted_for(pattern: Pattern, processes: int, 
     assert sum(result.seconds.values()) == 320
 
 
+@pytest.mark.slow
 async def test_a_stall_of_the_agents_shows_for_every_message_that_it_delayed(bench_server: str) -> None:
     asked = replace(
         SHORT, url=bench_server, pattern="request", duration_s=2.0, in_flight=4, stall_at_s=0.5, stall_s=STALL_S
@@ -50,6 +52,7 @@ async def test_a_stall_of_the_agents_shows_for_every_message_that_it_delayed(ben
     assert result.sent == result.answered + result.lost + sum(result.failures.values())
 
 
+@pytest.mark.slow
 async def test_a_generator_that_is_too_slow_is_named_as_the_limit(bench_server: str) -> None:
     result = await conduct(replace(SHORT, url=bench_server, pattern="request", generator_work_s=0.01))
     assert result.sent < result.due
@@ -57,6 +60,7 @@ async def test_a_generator_that_is_too_slow_is_named_as_the_limit(bench_server: 
     assert "the generator, not the server, was the limit" in result.limit.text.lower()
 
 
+@pytest.mark.slow
 async def test_requests_to_nobody_are_counted_by_their_error(bench_server: str) -> None:
     options = {**replace(SHORT, url=bench_server, pattern="request").options(), "realm": "nobody"}
     async with child("bench.load.roles:generate", {"settings": options, "place": 0}) as generator:
@@ -69,6 +73,7 @@ async def test_requests_to_nobody_are_counted_by_their_error(bench_server: str) 
     assert told["answered"] == 0
 
 
+@pytest.mark.slow
 async def test_streams_are_deleted_afterwards(bench_server: str) -> None:
     await conduct(replace(SHORT, url=bench_server, pattern="durable", rate=100.0))
     client = await nats.connect(bench_server)
@@ -76,6 +81,7 @@ async def test_streams_are_deleted_afterwards(bench_server: str) -> None:
     await client.close()
 
 
+@pytest.mark.slow
 async def test_as_fast_as_possible_has_no_schedule(bench_server: str) -> None:
     result = await conduct(replace(SHORT, url=bench_server, pattern="request", rate=0.0, duration_s=0.5))
     assert result.sent == result.due == result.answered > 64
@@ -99,6 +105,7 @@ def test_lost_events_are_what_was_sent_and_neither_heard_nor_failed() -> None:
     assert result.lost == 3
 
 
+@pytest.mark.slow
 def test_the_command_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     found, page = tmp_path / "load.json", tmp_path / "load.html"
     arguments = ["--url", "memory://", "--pattern", "request", "--rate", "300", "--duration", "0.5", "--agents", "2"]

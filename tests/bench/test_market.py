@@ -12,6 +12,7 @@ from bench import market
 from bench.markets import ledger, sharing, trading, truth
 
 
+@pytest.mark.slow
 def test_the_quick_bench(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     told = tmp_path / "told.json"
     pure = [name for name in market.GROUPS if name != "ledger"]
@@ -36,6 +37,7 @@ def test_a_missed_bar_is_known(value: float, bar: float, most: bool, missed: boo
     assert market.Row(group="g", what="w", value=float("nan"), unit="u", bar=bar, most=most).missed
 
 
+@pytest.mark.slow
 async def test_the_ledgers_bench_kills_a_writer_and_a_payer_and_finds_everything() -> None:
     arm = ledger.Arm(transfers=300, kills=2, writers=1, agents=2, processes=1)
     found = await ledger.measure(arm)

@@ -94,6 +94,7 @@ def test_a_crash_of_half_of_the_members_is_timed_until_its_last_detection(monkey
     assert crashes.crash_half(replace(local(), alpha=1e6), 1) == float("inf")
 
 
+@pytest.mark.slow
 def test_periods_to_the_first_probe_are_about_what_swim_says(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(periods, "MEMBERS", 24)
     config = replace(local(), probe_order="random", local_health=False, freeze=False, timeout_s=0.1)
@@ -158,6 +159,7 @@ def test_quantiles_are_of_the_values_themselves() -> None:
     assert (quantile(numbers, 0.5), quantile(numbers, 0.999), quantile(numbers, 1.0)) == (500.0, 999.0, 1_000.0)
 
 
+@pytest.mark.slow
 def test_an_outage_is_measured_on_a_real_broker(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "found.json"
     assert command.main(["--quick", "--only", "outage", "--json", str(file)]) == 0
@@ -167,6 +169,7 @@ def test_an_outage_is_measured_on_a_real_broker(tmp_path: Path, capsys: pytest.C
     assert "time taken" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_kills_are_measured_on_real_processes(tmp_path: Path) -> None:
     file = tmp_path / "found.json"
     assert command.main(["--quick", "--only", "kills", "--json", str(file)]) == 0

@@ -16,6 +16,8 @@ from bench.frame import Ground
 from bench.sides import speaking
 from examples.bench.v1.bench_pb2 import Answer, Load, Question, Work
 
+pytestmark = pytest.mark.slow
+
 (LEFT,) = (figure for figure in FIGURES if figure.name == "left")
 LATE_S = 1.0
 

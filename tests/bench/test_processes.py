@@ -46,6 +46,7 @@ async def _last_word(hanging: Child) -> None:
         assert (await hanging.hear())["word"] == "ready"
 
 
+@pytest.mark.slow
 async def test_a_child_ends_at_its_deadline() -> None:
     async with child(f"{ROLES}:hang", {}, deadline_s=2.0) as hanging:
         with pytest.raises(ChildFailed, match=r"deadline|status 1"):

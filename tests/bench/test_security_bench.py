@@ -12,6 +12,8 @@ from bench import security
 from bench.attacks import attacked
 from bench.honest import honest
 
+pytestmark = pytest.mark.slow
+
 
 async def test_no_attack_is_accepted() -> None:
     found = await attacked(400)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from io import StringIO
 
+import pytest
 from rich.console import Console
 
 from bench.soak import report
@@ -16,6 +17,7 @@ from bench.soak.vitals import Vitals
 MIB = 1 << 20
 
 
+@pytest.mark.slow
 async def test_what_must_not_be_lost_outlives_restarts_of_the_broker_and_failures_of_an_agent() -> None:
     plan = Plan(rounds=80, round_s=0.02, sample_every=20, restarts=3, fail_every=20)
     found = await soak(plan)

@@ -161,6 +161,7 @@ async def test_a_job_takes_a_message_a_bidder_and_four(url: str) -> None:
         assert there.statistics().frames_sent <= 3 * 2, "the bids of one node's agents travel together"
 
 
+@pytest.mark.slow
 async def test_a_job_that_is_over_is_freed_without_the_garbage_collector() -> None:
     async with town("memory://hall", near=Courier(2.0), far=Courier(5.0)) as (buyer, _there):
         await buyer.delegate(Delivery(), Receipt)
@@ -214,6 +215,7 @@ async def test_a_policy_answers_requests_by_name_without_a_bid(url: str) -> None
         assert notes["contract"] is None
 
 
+@pytest.mark.slow
 async def test_a_thousand_bidders_on_one_node() -> None:
     couriers = {f"c{number}": Courier(1.0 + number) for number in range(1000)}
     async with town("memory://hall", **couriers) as (buyer, _there):
@@ -281,6 +283,7 @@ async def test_numbers_of_every_kind_are_taken_as_numbers(url: str) -> None:
         assert deal.winners[0].price == 12.5
 
 
+@pytest.mark.slow
 async def test_each_refusal_is_told_by_its_type(url: str) -> None:
     agents = {
         "none": Courier(None),
@@ -328,6 +331,7 @@ async def test_a_value_that_is_no_number_is_refused_before_anything_is_sent(valu
 # -- winners that fail -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_winner_that_fails_or_sleeps_is_replaced(url: str) -> None:
     notes: dict[str, Any] = {}
     agents = {"breaks": Breaks(1.0), "sleeps": Sleeps(2.0, notes), "far": Courier(5.0)}

@@ -67,6 +67,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(STEPS, st.integers(0, 1_000))
 def test_whatever_happens_the_boards_come_out_the_same(steps: list[tuple[str, int, int]], seed: int) -> None:

@@ -6,6 +6,8 @@ import asyncio
 import signal
 from pathlib import Path
 
+import pytest
+
 from agentbus import Node
 from agentbus.blackboard import Blackboard, local
 from agentbus.membership import Membership
@@ -15,6 +17,8 @@ from tests.nats_server import NatsServer
 from tests.waiting import until
 
 from .team import TEAM, Courier, same
+
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import asyncio, sys

@@ -56,6 +56,7 @@ async def thirty(sim: Simulation) -> None:
     assert {board.board.note("last") for board in boards} == {boards[0].board.note("last")}
 
 
+@pytest.mark.slow
 def test_thirty_nodes_know_the_same_soon_and_again_after_a_partition() -> None:
     Simulation(seed=4).run(thirty)
 

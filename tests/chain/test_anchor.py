@@ -15,6 +15,8 @@ from tests.waiting import until
 
 from .local_chain import add_records, ledger_in, write_log
 
+pytestmark = pytest.mark.slow
+
 KEY = Ed25519("example.org/office")
 ORIGIN = bytes(range(32))
 

@@ -20,6 +20,7 @@ from .compile import CONTRACTS
 SEND = "eth_sendRawTransaction"
 
 
+@pytest.mark.slow
 def test_the_stored_bytecode_is_compiled_from_the_sources(tmp_path):
     subprocess.run([sys.executable, "-m", "tests.chain.compile", tmp_path], cwd=ROOT, check=True)
     for name in _client.CONTRACTS:
@@ -33,6 +34,7 @@ async def test_two_clients_with_one_key_never_share_a_nonce(evm, tmp_path):
     assert len(set(addresses)) == len(set(evm.sent)) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["request lost", "answer lost", "forgotten"])
 async def test_a_lost_transaction_is_sent_again_unchanged(evm, tmp_path, monkeypatch, fault):
     monkeypatch.setattr(_client, "RESEND_S", 0.0)
@@ -111,6 +113,7 @@ async def test_errors_show_no_secret(evm, tmp_path):
     assert "c0ffee" not in str(raised.value)
 
 
+@pytest.mark.slow
 async def test_the_command_deploys_and_keeps_the_recursion_limit(evm, tmp_path):
     chain = evm.client(tmp_path / "key")
     script = "import sys; from agentbus.cli import main; main(sys.argv[1:]); print(sys.getrecursionlimit())"

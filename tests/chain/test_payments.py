@@ -157,6 +157,7 @@ async def test_a_buyer_that_burns_gas_costs_the_seller_one_cheap_transaction(evm
     assert evm.gas()[1:] == [pytest.approx(100_000, abs=5000)]
 
 
+@pytest.mark.slow
 async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market):
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (_, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
@@ -257,6 +258,7 @@ async def test_the_contract_pays_each_total_once_and_only_to_the_seller(market):
     assert await market.buyer.balance(market.address) == 51
 
 
+@pytest.mark.slow
 async def test_reclaim_takes_back_only_expired_tabs(evm, market, tmp_path, capsys):
     contract = TabsContract(market.buyer, market.address)
     await contract.open("short", market.seller.address, 100, 3600)

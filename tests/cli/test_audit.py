@@ -91,6 +91,7 @@ def test_a_log_that_ended_in_its_first_second_has_no_checkpoint_yet(
     assert (status, out.splitlines()[-1]) == (0, "there is no checkpoint yet; the journal has 40 records")
 
 
+@pytest.mark.slow
 def test_a_quorum_of_the_witnesses_is_enough_when_it_is_said(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     note, _ = open_checkpoint((folder / "witnessed").read_bytes(), LOG_KEY)
     (folder / "witnessed").write_bytes(bytes(Note(note.text, note.signatures[:2])))
@@ -225,6 +226,7 @@ def test_wrong_use_is_told(
     assert said in err
 
 
+@pytest.mark.slow
 async def test_the_newest_are_followed(folder: Path) -> None:
     async with running("audit", "tail", str(folder), "-n", "1", "--follow", "--json") as process:
         assert json.loads(await line(process.stdout))["index"] == 299

@@ -118,6 +118,7 @@ async def test_values_travel(server: NatsServer, realm: str) -> None:
         assert ended.objects == [{"room": "HALL", "celsius": 2.5}]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_any_agent_that_answers(server: NatsServer, realm: str) -> None:
     ended = await call(server, realm, "--any", "examples.climate.v1.Reading", '{"room": "x"}')
@@ -216,6 +217,7 @@ async def test_a_part_is_printed_when_it_comes_and_ctrl_c_ends_the_work(server: 
             await forecaster.ended.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("whom", [("patient", "TargetRequest"), ("--any", "TargetRequest")], ids=["one", "any"])
 @pytest.mark.parametrize("interrupted", [True, False], ids=["ctrl-c", "timeout"])
 async def test_the_agent_stops_its_work_when_the_command_ends(
@@ -231,6 +233,7 @@ async def test_the_agent_stops_its_work_when_the_command_ends(
     assert (ended.status, ended.out) == (130 if interrupted else 1, "")
 
 
+@pytest.mark.slow
 async def test_an_answer_that_does_not_end_is_an_error(server: NatsServer, realm: str) -> None:
     async with Node(server.url, realm=realm, agents=[Forecaster()], drain_s=0.1):
         wanted = '{"celsius": 1, "room": "endless"}'
@@ -239,6 +242,7 @@ async def test_an_answer_that_does_not_end_is_an_error(server: NatsServer, realm
     assert ended.err.startswith("error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s. ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("headers", "printed", "told"),
     [
@@ -300,6 +304,7 @@ async def test_an_answer_that_nobody_reads_in_time_is_cut_off_with_an_error(monk
 # -- who is asked ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_realm_that_is_wrong_is_told_from_an_agent_that_is(server: NatsServer, realm: str, node: Node) -> None:
     ended = await call(server, f"{realm}b", "hall", "TargetRequest")
     assert f"no agent 'hall' in realm '{realm}b': there is no other agent; one is in realm {realm}\n" in ended.err
@@ -309,6 +314,7 @@ async def test_a_realm_that_is_wrong_is_told_from_an_agent_that_is(server: NatsS
     assert f"no agent is running in realm '{realm}b'. Check --realm.\n" in ended.err
 
 
+@pytest.mark.slow
 async def test_a_service_of_another_framework_is_asked_on_its_own_subject(server: NatsServer, realm: str) -> None:
     transport = open_transport(server.url, name="foreign")
     await transport.connect()

@@ -66,6 +66,7 @@ async def test_an_address_is_taken_as_it_was_pasted(shell: Shell, form: str) -> 
     assert await shell.told("get", form.format(cid=cid, upper=cid.upper()), "-o", "-") == "piped"
 
 
+@pytest.mark.slow
 async def test_only_hash_adds_nothing(shell: Shell) -> None:
     cid = await shell.told("add", "--only-hash", "photos")
     assert not (shell.folder / ".home").exists()
@@ -174,6 +175,7 @@ async def test_a_damaged_disk_is_told_and_repaired_by_adding_again(shell: Shell)
     assert (shell.folder / "copy").read_bytes() == (shell.folder / "big").read_bytes()
 
 
+@pytest.mark.slow
 async def test_a_full_disk_is_told(shell: Shell) -> None:
     cid = await shell.told("add", "big")
     full = os.open("/dev/full", os.O_WRONLY)
@@ -186,6 +188,7 @@ async def test_a_full_disk_is_told(shell: Shell) -> None:
     assert "can't write to standard output: No space left on device" in ended.err
 
 
+@pytest.mark.slow
 async def test_ctrl_c_leaves_nothing_half_added(shell: Shell) -> None:
     words = ("-m", "agentbus", "content", "add", "-")
     process = await start(*words, cwd=shell.folder, env=shell.env, stdin=asyncio.subprocess.PIPE)
@@ -200,6 +203,7 @@ async def test_ctrl_c_leaves_nothing_half_added(shell: Shell) -> None:
     assert (await shell.run("ls", "--json")).objects == []
 
 
+@pytest.mark.slow
 async def test_a_terminal_sees_progress_which_is_gone_at_the_end(shell: Shell) -> None:
     master, slave = pty.openpty()
     os.rename(shell.folder / "big", shell.folder / "b\x1big")

@@ -9,6 +9,8 @@ import signal
 from pathlib import Path
 from urllib.request import urlopen
 
+import pytest
+
 from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.security import Identity
@@ -18,6 +20,8 @@ from tests.cli.test_content import ABSENT, Shell
 from tests.nats_server import NatsServer
 from tests.security.realms.conftest import world, worlds
 from tests.security.realms.world import World
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["world", "worlds"]
 

@@ -21,6 +21,7 @@ def shell(tmp_path: Path) -> Shell:
     return made
 
 
+@pytest.mark.slow
 async def test_narrowing_access_names_rm_and_rm_names_what_still_gives_access(shell: Shell) -> None:
     cid = await shell.told("add", "--public", "data/list")
     for words in (("unpin", cid), ("add", "data/list")):
@@ -34,6 +35,7 @@ async def test_narrowing_access_names_rm_and_rm_names_what_still_gives_access(sh
     assert (await shell.run("rm", folder)).status == 1
 
 
+@pytest.mark.slow
 async def test_verify_finds_damage_and_repairs_it_from_another_store(
     shell: Shell, server: NatsServer, realm: str, tmp_path: Path
 ) -> None:
@@ -57,6 +59,7 @@ async def test_verify_finds_damage_and_repairs_it_from_another_store(
     assert (tree["pinned"], tree["damaged"]) == (True, False)
 
 
+@pytest.mark.slow
 async def test_commands_warn_of_a_lost_index_and_repair_recovers_the_content(shell: Shell) -> None:
     cid = await shell.told("add", "big", "--public")
     for file in (shell.folder / ".home/content").glob("index.db*"):
@@ -72,6 +75,7 @@ async def test_commands_warn_of_a_lost_index_and_repair_recovers_the_content(she
     assert (shell.folder / "copy").read_bytes() == (shell.folder / "big").read_bytes()
 
 
+@pytest.mark.slow
 async def test_the_files_of_the_store_are_refused_as_targets(shell: Shell) -> None:
     cid = await shell.told("add", "data/list")
     store = shell.folder / ".home/content"

@@ -29,6 +29,7 @@ async def test_add_reports_what_it_leaves_out(shell: Shell) -> None:
     assert await shell.told("get", f"{followed.out.strip()}/out", "-o", "-") == "text"
 
 
+@pytest.mark.slow
 async def test_get_updates_a_folder_only_with_replace(shell: Shell) -> None:
     one, two = (await shell.told("add", "one", "two")).split()
     (model := shell.folder / "model").mkdir()
@@ -53,6 +54,7 @@ async def test_replace_needs_a_target_that_may_be_deleted(shell: Shell, words: l
     assert sorted(os.listdir(shell.folder)) == [".home", "file", "one", "two"]
 
 
+@pytest.mark.slow
 async def test_get_and_export_write_into_pipes(shell: Shell) -> None:
     cid = await shell.told("add", "file")
     assert await shell.told("get", cid, "-o", "/dev/stdout") == "text"

@@ -20,6 +20,8 @@ from tests.content.trees import make
 from tests.security.realms.conftest import world, worlds
 from tests.security.realms.world import World
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["world", "worlds"]
 
 

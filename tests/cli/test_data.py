@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from agentbus import Node
 from agentbus.cli import main
 from agentbus.cli.commands._data._records import visible
@@ -15,6 +17,7 @@ from tests.hire.market import ECHO
 from tests.security.realms.conftest import worlds  # noqa: F401
 
 
+@pytest.mark.slow
 async def test_an_owner_serves_and_an_asker_asks(worlds, tmp_path):  # noqa: F811
     world, anna = worlds(), KeyPair.create()
     anna.save(tmp_path / "anna.nk")

@@ -32,6 +32,7 @@ class Shop(Agent):
         self.packed.append(order.value)
 
 
+@pytest.mark.slow
 async def test_letters_are_shown_given_back_and_dropped(server: NatsServer, realm: str) -> None:
     shop, where = Shop(), ("--url", server.url, "--realm", realm)
     async with Node(server.url, realm=realm, agents=[shop]) as node:
@@ -86,6 +87,7 @@ class Mailer(Agent):
         raise KeyError("no address")
 
 
+@pytest.mark.slow
 async def test_show_prints_field_names_whenever_a_running_agent_knows_the_type(server: NatsServer, realm: str) -> None:
     show = ("dead", "show", "1", "--url", server.url, "--realm", realm)
     named = '{"customer": "ann", "quantity": "2"}'
@@ -117,6 +119,7 @@ async def test_an_event_whose_field_changed_its_type_becomes_a_letter(server: Na
     assert letter["messages"][0]["unknown_fields"] == [[number_of("quantity"), "text", "two"]]
 
 
+@pytest.mark.slow
 async def test_show_prints_field_names_in_a_realm_with_identities(world: World, tmp_path: Path) -> None:  # noqa: F811
     world.credentials("admin", "operator").save(tmp_path / "admin.id")
     async with world.enroller(), world.node("shop", {"mailer": Mailer()}) as node:

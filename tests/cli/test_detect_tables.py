@@ -127,6 +127,7 @@ def test_an_option_decides_between_two_meanings(tmp_path: Path) -> None:
         assert out.read_text().splitlines()[2].startswith(second)
 
 
+@pytest.mark.slow
 async def test_standard_input_refuses_a_date_with_two_meanings_at_once() -> None:
     async with python("-m", "agentbus", "detect", "-", stdin=asyncio.subprocess.PIPE) as process:
         assert process.stdin is not None

@@ -21,6 +21,8 @@ from tests.nats_server import NatsServer
 from tests.security.realms.world import World
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 DEAD, LOG, DAY_NS = "agentbus_default_dead", "agentbus_default_log", 86400 * 10**9
 
 

@@ -41,6 +41,7 @@ def test_help_imports_nothing_heavy(words: list[str]) -> None:
     assert done.stdout.startswith(("usage: agentbus", f"agentbus {__version__}"))
 
 
+@pytest.mark.slow
 def test_help_needs_no_extra() -> None:
     extras = ("aiohttp", "cryptography", "hdrh", "nacl", "nkeys", "numpy", "openai", "pydantic", "river")
     code = (

@@ -247,6 +247,7 @@ def without_server(realm: str) -> None:
     (Path(realm) / "realm.json").write_text(json.dumps(state))
 
 
+@pytest.mark.slow
 def test_the_servers_of_a_realm_that_is_down(realm: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert RealmFolder(realm).public.urls == ("tls://127.0.0.1:4222",)
     without_server(realm)
@@ -424,6 +425,7 @@ def test_a_key_is_taken_from_an_enrolled_identity(
     assert told(capsys)["key"] == first["key"]
 
 
+@pytest.mark.slow
 def test_a_revocation_counts_though_no_server_is_there(
     realm: str, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:

@@ -56,6 +56,7 @@ async def test_detect_names_a_workbook_or_an_archive_whatever_its_suffix(tmp_pat
     assert f"readings.csv is {what}" in done.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("detect", "-"), ("call", "agent", "Type", "-")])
 async def test_a_workbook_on_standard_input_is_named(tmp_path, words):
     (tmp_path / "book").write_bytes(FILES["an Excel workbook,"])
@@ -64,6 +65,7 @@ async def test_a_workbook_on_standard_input_is_named(tmp_path, words):
     assert "standard input is an Excel workbook" in done.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "limit"),
     [

@@ -115,6 +115,7 @@ def rooms(node: Node, agent: str) -> list[str]:
 # -- what is sent ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_requests_are_counted_with_the_nodes_that_answered(server: NatsServer, realm: str, node: Node) -> None:
     async with Node(server.url, realm=realm, name="annex", agents={"echo": Echo()}):
         told = await found(server, realm, "echo", "Reading", '{"room": "r{{number}}, {{ number % 2 }}"}')
@@ -126,12 +127,14 @@ async def test_requests_are_counted_with_the_nodes_that_answered(server: NatsSer
     assert {"r4, 0", "r5, 1"} <= {*rooms(node, "echo"), "r4, 0", "r5, 1"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_any_agent_may_answer(server: NatsServer, realm: str) -> None:
     told = await found(server, realm, "--any", "examples.climate.v1.Reading", "--pattern", "request")
     assert told["answered"] + sum(told["errors"].values()) == 40
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_parts_are_counted_and_timed(server: NatsServer, realm: str) -> None:
     told = await found(server, realm, "speller", "Reading", '{"room": "abc"}')
@@ -140,6 +143,7 @@ async def test_parts_are_counted_and_timed(server: NatsServer, realm: str) -> No
     assert told["more_latencies_ms"]["whole answer, since it was due"]["max"] >= told["latency_ms"]["p50"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("--rate", "5"), ("--rate", "max", "--in-flight", "5", "--pattern", "parts")])
 async def test_a_test_of_endless_answers_ends_with_their_latencies(
     server: NatsServer, realm: str, words: tuple[str, ...]
@@ -157,6 +161,7 @@ async def test_a_test_of_endless_answers_ends_with_their_latencies(
     assert 0 < told["latency_ms"]["p50"] < 2000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("agent", "words"),
     [("ear", ()), ("ear", ("--topic", "house.kitchen")), ("clerk", ())],
@@ -172,6 +177,7 @@ async def test_an_agent_that_hears_the_type_gets_events(
     assert sorted(map(int, rooms(node, agent))) == list(range(40))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_a_low_rate_is_that_of_the_whole_time(server: NatsServer, realm: str) -> None:
     told = await found(server, realm, "echo", "Reading", "--rate", "2")
@@ -180,6 +186,7 @@ async def test_a_low_rate_is_that_of_the_whole_time(server: NatsServer, realm: s
     assert told["rate"] <= 2
 
 
+@pytest.mark.slow
 async def test_as_fast_as_possible_keeps_so_many_under_way(server: NatsServer, realm: str, node: Node) -> None:
     told = await found(server, realm, "echo", "Reading", "--rate", "max", "--in-flight", "3", "--duration", "300ms")
     assert told["asked"] == "as fast as possible, 3 under way"
@@ -191,6 +198,7 @@ async def test_as_fast_as_possible_keeps_so_many_under_way(server: NatsServer, r
 LINES = '{"room": "a"}\n{"room": "é"}\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "content",
     [
@@ -239,6 +247,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
 # -- what can't begin --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize(
     ("words", "status", "told"),
@@ -304,6 +313,7 @@ async def test_a_duration_has_a_unit_that_is_known(server: NatsServer, realm: st
     assert told in ended.err
 
 
+@pytest.mark.slow
 async def test_other_text_between_braces_is_text(server: NatsServer, realm: str, node: Node) -> None:
     words = ("--rate", "40", "--duration", "0.5", "echo", "Reading")
     ended = await load(server, realm, *words, '{"room": "{{number%1}} {{nummer}}, {{number of guests}}"}')
@@ -312,6 +322,7 @@ async def test_other_text_between_braces_is_text(server: NatsServer, realm: str,
     assert ended.err.startswith(f"{{{{nummer}}}} (and 1 more) {hint}\n")
 
 
+@pytest.mark.slow
 async def test_a_misspelt_number_is_named_as_the_file_has_it(server: NatsServer, realm: str, node: Node) -> None:
     words = ("--rate", "40", "--duration", "0.5", "echo", "Reading", "--data", "-")
     ended = await load(server, realm, *words, stdin='[{"room": "{{número}}"}, {"room": "{{número}}"}]')
@@ -324,6 +335,7 @@ async def test_a_misspelt_number_is_named_as_the_file_has_it(server: NatsServer,
 # -- what happens meanwhile --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_ctrl_c_sends_no_more_and_prints_the_results(server: NatsServer, realm: str, node: Node) -> None:
     async with running("load", "--url", server.url, "--realm", realm, *FOREVER, "echo", "Reading") as process:
         assert "succeeded" in await line_with(process.stderr, "sent")
@@ -336,6 +348,7 @@ async def test_ctrl_c_sends_no_more_and_prints_the_results(server: NatsServer, r
     assert len(rooms(node, "echo")) == sent
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_ctrl_c_counts_what_was_sent_as_fast_as_possible(server: NatsServer, realm: str) -> None:
     words = ("--url", server.url, "--realm", realm, "--json", *FOREVER, "--rate", "max", "echo", "Reading")
@@ -346,6 +359,7 @@ async def test_ctrl_c_counts_what_was_sent_as_fast_as_possible(server: NatsServe
     assert told["due"] == told["sent"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_ctrl_c_in_the_first_test_of_a_search_leaves_no_rate(server: NatsServer, realm: str) -> None:
     words = ("--url", server.url, "--realm", realm, *FOREVER, "--find", "p50=9s", "echo", "Reading")
@@ -358,6 +372,7 @@ async def test_ctrl_c_in_the_first_test_of_a_search_leaves_no_rate(server: NatsS
     assert "stopped early: no rate had met the limit yet." in ended.out
 
 
+@pytest.mark.slow
 async def test_an_agent_that_dies_is_counted_by_the_error(server: NatsServer, realm: str) -> None:
     words = ("--url", server.url, "--realm", realm, "--json", *FOREVER, "echo", "Reading")
     async with (
@@ -374,6 +389,7 @@ async def test_an_agent_that_dies_is_counted_by_the_error(server: NatsServer, re
     assert told["limit"]["who"] == "agents"
 
 
+@pytest.mark.slow
 async def test_events_for_an_agent_that_dies_are_errors(server: NatsServer, realm: str) -> None:
     words = ("--url", server.url, "--realm", realm, "--json", "--rate", "50", "--duration", "2", "--timeout", "0.2")
     ear = Ear()
@@ -390,6 +406,7 @@ async def test_events_for_an_agent_that_dies_are_errors(server: NatsServer, real
     assert told["errors"] == {"NotHandled": told["sent"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Echo, Ear])
 async def test_a_search_ends_when_its_agents_are_gone(server: NatsServer, realm: str, kind: type[Echo | Ear]) -> None:
     words = ("--url", server.url, "--realm", realm, "--rate", "200", "--duration", "1", "--timeout", "1")
@@ -404,6 +421,7 @@ async def test_a_search_ends_when_its_agents_are_gone(server: NatsServer, realm:
     assert "The search has ended because the agents or the broker are gone" in ended.out
 
 
+@pytest.mark.slow
 async def test_a_test_outlasts_a_restart_of_the_broker(tmp_path: Path, realm: str) -> None:
     server = NatsServer(tmp_path).start()
     try:
@@ -423,6 +441,7 @@ async def test_a_test_outlasts_a_restart_of_the_broker(tmp_path: Path, realm: st
     assert told["limit"]["who"] in ("server", "agents")  # these get at once what has waited for the broker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("agent", "measured"), [("echo", "the reply has arrived"), ("ear", "the broker has the event")]
 )
@@ -449,6 +468,7 @@ async def test_a_broker_that_is_gone_for_good_takes_no_results_along(
 # -- what it is held to ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_a_condition_sets_the_exit_status(server: NatsServer, realm: str, tmp_path: Path) -> None:
     page = tmp_path / "load.html"
@@ -463,6 +483,7 @@ async def test_a_condition_sets_the_exit_status(server: NatsServer, realm: str, 
     assert page.read_text().count("<polyline") == 4
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_answers_that_are_all_errors_are_no_success(server: NatsServer, realm: str) -> None:
     ended = await load(server, realm, "--rate", "20", "--duration", "0.5", "refuser", "TargetRequest")
@@ -470,6 +491,7 @@ async def test_answers_that_are_all_errors_are_no_success(server: NatsServer, re
     assert "10 Refused: not today" in ended.out
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_events_whose_handlers_fail_are_errors(server: NatsServer, realm: str) -> None:
     words = ("--json", "--rate", "40", "--duration", "1", "--fail-if", "errors>1%")
@@ -478,6 +500,7 @@ async def test_events_whose_handlers_fail_are_errors(server: NatsServer, realm: 
     assert (ended.status, told["answered"], told["errors"]) == (1, 30, {"NotHandled": 10})
 
 
+@pytest.mark.slow
 async def test_a_durable_event_succeeds_when_each_consumer_has_handled_it(tmp_path: Path, realm: str) -> None:
     server = NatsServer(tmp_path).start()
     try:
@@ -488,6 +511,7 @@ async def test_a_durable_event_succeeds_when_each_consumer_has_handled_it(tmp_pa
     assert (told["answered"], told["errors"]) == (30, {"NotHandled": 10})
 
 
+@pytest.mark.slow
 async def test_agents_that_do_not_get_the_events_are_not_counted(server: NatsServer, realm: str) -> None:
     async with (
         Node(server.url, realm=realm, name="hall", agents=[Local()]),
@@ -498,6 +522,7 @@ async def test_agents_that_do_not_get_the_events_are_not_counted(server: NatsSer
     assert (told["errors"], told["nodes"]) == ({}, {"hall, local.hear": {"answered": 40, "errors": 0}})
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_answers_that_break_off_have_parts_but_no_latencies(server: NatsServer, realm: str) -> None:
     ended = await load(server, realm, "--rate", "20", "--duration", "1", "speller", "Reading", '{"room": "abc!"}')
@@ -508,6 +533,7 @@ async def test_answers_that_break_off_have_parts_but_no_latencies(server: NatsSe
     assert 0 < float(rate) < 70
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 async def test_a_search_finds_a_rate_and_what_the_limit_was(server: NatsServer, realm: str) -> None:
     words = ("--find", "p50=2s", "--rate", "500", "--duration", "0.1", "echo", "Reading", "--json")
@@ -518,6 +544,7 @@ async def test_a_search_finds_a_rate_and_what_the_limit_was(server: NatsServer, 
     assert told["limited_by"] in ("generator", "agents")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize(
     ("words", "told"),

@@ -5,12 +5,16 @@ from __future__ import annotations
 import time
 from datetime import datetime
 
+import pytest
+
 from agentbus import Node
 from agentbus.membership import Membership, local
 from tests.cli.commands import agentbus
 from tests.cli.world import Thermostat
 from tests.nats_server import NatsServer
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 async def test_nodes_are_shown_with_their_agents(server: NatsServer, realm: str) -> None:

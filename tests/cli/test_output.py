@@ -33,6 +33,7 @@ def is_safe(text):
     return not any(each in text for each in "\x1b\x9b\x7f\u202e")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "encoding"), [((), "utf-8"), (("--json",), "utf-8"), ((), "ascii")])
 async def test_call_prints_valid_json_with_the_same_text(server, realm, options, encoding):
     text = HARMLESS + HOSTILE

@@ -35,6 +35,7 @@ def protos(tmp_path: Path) -> Path:
     return tmp_path / "protos"
 
 
+@pytest.mark.slow
 async def test_packages_are_made_that_can_be_imported(protos: Path, tmp_path: Path) -> None:
     (tmp_path / "src" / "city" / "cars").mkdir(parents=True)
     kept = tmp_path / "src" / "city" / "cars" / "__init__.py"
@@ -74,6 +75,7 @@ async def test_nothing_is_written_when_one_file_does_not_compile(protos: Path, t
     assert not (tmp_path / "city").exists()
 
 
+@pytest.mark.slow
 async def test_a_folder_without_protos_is_named(tmp_path: Path) -> None:
     ended = await agentbus("proto", "nowhere", cwd=tmp_path)
     assert "error: AgentNotFound: 'nowhere' is not a folder" in ended.err

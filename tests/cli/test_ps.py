@@ -91,6 +91,7 @@ async def test_realms_are_seen_together_unless_one_is_named(server: NatsServer, 
     assert [agent["realm"] for agent in here.objects] == [realm]
 
 
+@pytest.mark.slow
 async def test_services_of_other_frameworks_are_shown(server: NatsServer) -> None:
     transport = open_transport(server.url, name="foreign")
     await transport.connect()
@@ -130,6 +131,7 @@ async def test_nobody_there_is_said(server: NatsServer, realm: str) -> None:
     assert ended.err == f"no agent of realm '{realm}' answered within 0.5 s\n"
 
 
+@pytest.mark.slow
 async def test_a_terminal_gets_a_table_that_is_renewed(server: NatsServer, realm: str) -> None:
     async with Node(server.url, realm=realm, agents={"hall": Thermostat(21.0)}):
         master, slave = pty.openpty()

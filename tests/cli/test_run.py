@@ -19,6 +19,7 @@ from tests.nats_server import NatsServer
 MEMORY = ("--url", "memory://")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_it_runs_until_it_is_told_to_stop_and_drains(house: Path, number: int) -> None:
     words = (
@@ -150,6 +151,7 @@ async def test_what_is_wrong_is_named_on_one_line(house: Path, words: list[str],
     assert told in ended.err
 
 
+@pytest.mark.slow
 async def test_no_server_is_named_with_the_remedy(house: Path) -> None:
     ended = await agentbus("call", "hall", "a.B", "--url", "nats://127.0.0.1:1")
     assert ended.status == 1
@@ -172,6 +174,7 @@ async def test_errors_are_json_when_all_is(house: Path) -> None:
     assert "no module 'hut'" in told["text"]
 
 
+@pytest.mark.slow
 async def test_a_program_that_calls_run_logs_as_the_command_does(house: Path) -> None:
     (house / "program.py").write_text(
         "from agentbus import run\nfrom house import ready\nrun(ready, url='memory://')\n"

@@ -32,6 +32,7 @@ def assert_configured(told: dict[str, str], setting: str) -> None:
     assert password_in(told) not in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_it_runs_until_it_is_told_to_stop(tmp_path: Path, number: int) -> None:
     data = tmp_path / "data"
@@ -85,6 +86,7 @@ async def test_the_server_dying_is_told(tmp_path: Path) -> None:
     assert json.loads(said)["error"] == "ServerFailed"
 
 
+@pytest.mark.slow
 async def test_the_configuration_can_be_seen_alone(tmp_path: Path) -> None:
     words = ("server", "--config-only", "--data", str(tmp_path / "data"), "--sync-interval", "always")
     plain = await agentbus(*words)

@@ -49,6 +49,7 @@ async def let_in_without_an_identity(url: str, realm: RealmFolder) -> bool:
     return True
 
 
+@pytest.mark.slow
 async def test_a_port_that_is_taken(tmp_path: Path) -> None:
     first = ("server", "--secure", "--port", "0", "--data", str(tmp_path / "a"), "--json")
     async with running(*first) as process:
@@ -65,6 +66,7 @@ WORDS = ("--job", "forecast", "--escrow", "bank", "--bucket", "leases={agent}", 
 DEMANDS = ("--admit", "join-key", "--admit", "puzzle:4", "--quota", "5/60:no-vote", "--probation", "7")
 
 
+@pytest.mark.slow
 async def test_the_realm_has_what_the_words_say_and_keeps_it(tmp_path: Path) -> None:
     plain = ("server", "--secure", "--port", "0", "--data", str(tmp_path), "--json")
     folder = tmp_path / "realm"

@@ -59,6 +59,7 @@ async def test_only_pages_of_the_named_origins_may_connect(tmp_path: Path) -> No
         await end(process, signal.SIGTERM)
 
 
+@pytest.mark.slow
 async def test_a_realms_websocket_has_the_realms_certificate(tmp_path: Path) -> None:
     words = ("server", "--secure", "--port", "0", "--websocket", "0", "--data", str(tmp_path / "data"), "--json")
     async with running(*words) as process:

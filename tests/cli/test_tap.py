@@ -116,6 +116,7 @@ async def test_a_sender_with_a_newer_type_describes_it_again(server: NatsServer,
     assert seen == [{"speed": 3}, {"speed": 3, "angle": 90}]
 
 
+@pytest.mark.slow
 async def test_types_are_chosen_by_name(server: NatsServer, realm: str, node: Node) -> None:
     more = ("--type", "Alarm", "--count", "2", "--json", "--proto", str(ROOT / "protos"))
     async with running(*words(server, realm, *more)) as process:

@@ -16,6 +16,8 @@ from agentbus.votes._log_audit import verified_in_log
 from tests.cli.commands import agentbus
 from tests.votes.city import CHARTER, KEYS, LOG, NAMES, WITHOUT_WEST, Member, Undo, Use, clerk, only_open, witnesses
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_person_lists_votes_and_verifies(server, realm, tmp_path):
     CHARTER.save(tmp_path / "city.toml")

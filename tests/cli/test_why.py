@@ -81,6 +81,7 @@ async def telling(*nodes: Node) -> AsyncIterator[None]:
         yield
 
 
+@pytest.mark.slow
 async def test_the_tree_of_causes_from_whichever_message(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     clerk = Clerk()
@@ -142,6 +143,7 @@ class Weak(Agent):
         raise ValueError("no such room")
 
 
+@pytest.mark.slow
 async def test_the_note_of_a_scripts_last_error_leads_to_what_others_know(server: NatsServer, realm: str) -> None:
     async with telling(Node(server.url, realm=realm, name="n1", agents={"weak": Weak(), "last": Last()})):
         ended = await finish(await start("-c", SCRIPT, server.url, realm))
@@ -183,6 +185,7 @@ class Assistant(Agent):
                 yield part
 
 
+@pytest.mark.slow
 async def test_a_tools_call_is_in_the_tree_and_whole_by_its_own_id(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     async with telling(node := Node(server.url, realm=realm, agents=[Assistant()])):
@@ -198,6 +201,7 @@ async def test_a_tools_call_is_in_the_tree_and_whole_by_its_own_id(server: NatsS
     assert (Assistant.query in table.out, Assistant.query in whole.out) == (False, True)
 
 
+@pytest.mark.slow
 async def test_live_events_are_in_the_tree_where_an_audit_log_runs(
     server: NatsServer, realm: str, tmp_path: Path
 ) -> None:
@@ -219,6 +223,7 @@ async def test_live_events_are_in_the_tree_where_an_audit_log_runs(
         assert "└─ ear asks last: examples.climate.v1.TargetRequest" in asked
 
 
+@pytest.mark.slow
 async def test_an_operators_identity_may_ask(worlds: Worlds, tmp_path: Path) -> None:  # noqa: F811
     world = worlds()
     world.credentials("desk", "operator", ()).save(tmp_path / "desk.id")
@@ -230,6 +235,7 @@ async def test_an_operators_identity_may_ask(worlds: Worlds, tmp_path: Path) -> 
     assert (ended.status, "ear asks last" in ended.out) == (0, True)
 
 
+@pytest.mark.slow
 async def test_a_jobs_tree_is_shown_below_its_decisions_if_it_is_asked_for(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     desk = Node(server.url, realm=realm, name="desk")
@@ -245,6 +251,7 @@ async def test_a_jobs_tree_is_shown_below_its_decisions_if_it_is_asked_for(serve
     assert records[4]["id"] == deal.job
 
 
+@pytest.mark.slow
 async def test_who_bid_and_who_did_it(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     async with (
@@ -280,6 +287,7 @@ async def test_who_bid_and_who_did_it(server: NatsServer, realm: str) -> None:
     assert (unknown.status, "knows of job 'desk:1:1'" in unknown.err) == (1, True)
 
 
+@pytest.mark.slow
 async def test_when_the_buyers_have_ended_it_names_a_job_to_ask_for(server: NatsServer, realm: str) -> None:
     async with Node(server.url, realm=realm, name="n1", agents={"anna": Courier()}):
         async with Node(server.url, realm=realm, name="desk") as desk:

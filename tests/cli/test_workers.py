@@ -74,6 +74,7 @@ async def ask(node, text=""):
     return (await node.request(StringValue(value=text), Int64Value, to="shop", timeout_s=WAIT_S)).value
 
 
+@pytest.mark.slow
 async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
     where = ("--url", server.url, "--realm", realm)
     words = ("shop:Shop", "--workers", "2", "--monitor", "0", "--node-name", "n", "--drain", "120", *where)
@@ -116,6 +117,7 @@ async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
     assert sorted(entry["parcel"] for entry in running.logged("noted")) == sorted(parcels * 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "status", "text"),
     [("os.kill(os.getpid(), signal.SIGUSR1)", 128 + signal.SIGUSR1, "worker crashed"), ("os._exit(200)", 200, "")],
@@ -128,6 +130,7 @@ async def test_crash_during_the_first_start_ends_the_command(tmp_path, code, sta
     assert not running.logged("worker died")
 
 
+@pytest.mark.slow
 async def test_killed_parent_leaves_no_worker_even_if_a_handler_blocks(shop, server, realm):
     words = ("shop:Shop", "--workers", "2", "--drain", "0.1", "--url", server.url, "--realm", realm)
     async with command(*words, cwd=shop) as running, Node(server.url, realm=realm) as node:
@@ -140,6 +143,7 @@ async def test_killed_parent_leaves_no_worker_even_if_a_handler_blocks(shop, ser
         await asyncio.gather(blocked, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_singleton_is_refused_once_with_the_remedy(shop):
     ended = await agentbus("run", "shop:Counter", "--workers", "2", "--url", "nats://127.0.0.1:1", cwd=shop)
     assert (ended.status, ended.err.count("Run it in a process of its own")) == (2, 1), ended.err
@@ -164,6 +168,7 @@ async def test_wrong_use_of_workers_is_a_usage_error(shop, words, text):
     assert (ended.status, text in ended.err) == (2, True), ended.err
 
 
+@pytest.mark.slow
 async def test_reload_restarts_after_a_change_and_outlasts_a_syntax_error(shop):
     async with command("shop:Shop", "--reload", "--url", "memory://", cwd=shop) as running:
         await running.expect("node started")

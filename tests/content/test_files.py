@@ -20,6 +20,7 @@ from .blocks import Blocks, field, link, unixfs
 DATA = random.Random(1).randbytes(3 * CHUNK + 5)
 
 
+@pytest.mark.slow
 @settings(max_examples=20)
 @given(st.lists(st.integers(0, len(DATA)), max_size=5), st.integers(0, len(DATA)), st.integers(0, 2 * CHUNK))
 def test_a_file_is_read_as_it_was_written_in_any_parts(cuts: list[int], start: int, length: int) -> None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.content.store.test_processes import run
+
+pytestmark = pytest.mark.slow
 
 WORKERS = """
 import asyncio, os, sys, traceback

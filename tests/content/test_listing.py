@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
+
 from agentbus import Node
 from agentbus.content._add import blocks
 from agentbus.content._cid import RAW, Cid
 
 from .trees import Symlink, make
+
+pytestmark = pytest.mark.slow
 
 
 async def test_ls_fetches_only_the_folder_and_the_roots_of_entries_that_are_not_raw(tmp_path: Path) -> None:

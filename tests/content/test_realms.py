@@ -20,6 +20,7 @@ async def read(node: Node, cid: str) -> bytes:
         return await file.read()
 
 
+@pytest.mark.slow
 async def test_content_of_another_realm_is_neither_given_nor_read(tmp_path: Path) -> None:
     shared, own = tmp_path / "shared", tmp_path / "own"
     async with (

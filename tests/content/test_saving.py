@@ -92,6 +92,7 @@ FOLDERS = st.recursive(
 ).filter(lambda content: isinstance(content, dict))
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(FOLDERS, FOLDERS)
 def test_a_folder_ends_up_equal_to_the_content_or_unchanged(old, new) -> None:

@@ -112,6 +112,7 @@ async def test_collection_spares_an_open_file(nodes):
     assert not has(worker, cid)
 
 
+@pytest.mark.slow
 async def test_collection_spares_what_another_node_downloads(tmp_path):
     async with (
         Node("memory://space", content=tmp_path / "holder") as holder,

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", range(3))
 def test_pinned_content_stays_readable_and_nobody_reads_without_permission(tmp_path, seed):

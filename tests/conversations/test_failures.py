@@ -271,6 +271,7 @@ def test_durable_turn_replays_a_cut_off_answer_with_its_words():
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_durable_turn_that_is_cancelled_keeps_its_words():
     async def script(messages, tools):
         yield "Once"

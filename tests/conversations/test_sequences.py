@@ -29,6 +29,8 @@ from agentbus.errors import (
 )
 from agentbus.testing import Simulation
 
+pytestmark = pytest.mark.slow
+
 QUESTIONS = 8
 HANG = object()
 """In an answer: the model writes nothing more until the turn is interrupted."""

@@ -89,6 +89,7 @@ async def act(page, name, **body):
     return await page.post(f"/api/actions/{name}", json=body)
 
 
+@pytest.mark.slow
 async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
     async with troubled_shop(url) as shop:
         async with opened(tmp_path, url, signer=(shop.anna, b"")) as page:
@@ -172,6 +173,7 @@ async def test_access_needs_the_token_and_an_own_address(tmp_path, url):
             Dashboard(page.dashboard.facts.node, folder=tmp_path)
 
 
+@pytest.mark.slow
 async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp_path, url):
     statuses, posts = [500], []
 
@@ -196,6 +198,7 @@ async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp
     assert (tmp_path / "token").read_text().strip() not in json.dumps(posts)
 
 
+@pytest.mark.slow
 async def test_polling_runs_only_while_somebody_watches(tmp_path, url, monkeypatch):
     monkeypatch.setattr(_network, "WATCHED_S", 0.1)
     async with Node(url, realm="shop", agents=[Stock()]) as node, opened(tmp_path, url) as page:
@@ -206,6 +209,7 @@ async def test_polling_runs_only_while_somebody_watches(tmp_path, url, monkeypat
         await until(lambda: not any(fresh.is_set() for name, fresh in facts._fresh.items() if name != "Budgets"))
 
 
+@pytest.mark.slow
 async def test_search_reads_entries_that_are_not_in_memory(tmp_path, url, monkeypatch):
     for module in (_history_index, _network):
         monkeypatch.setattr(module, "RECENT", 10)
@@ -233,6 +237,7 @@ async def test_the_history_goes_on_after_the_broker_has_lost_its_storage(tmp_pat
         await view(page, "history?q=oars", lambda v: v["entries"])
 
 
+@pytest.mark.slow
 async def test_a_tile_shows_the_steps_of_healing(tmp_path, url):
     async with Node(url, realm="shop") as node, opened(tmp_path, url) as page:
         await view(page, "nodes")
@@ -249,6 +254,7 @@ async def test_a_tile_shows_the_steps_of_healing(tmp_path, url):
     assert steps == [("detected", 2), ("agreed", 2), ("healing", 1), ("healed", 1)]
 
 
+@pytest.mark.slow
 async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
     async with secured(tmp_path, Layout(realm="shop")) as realm:
         back = Identity.load(realm.identity("back", ["stock"]))
@@ -274,6 +280,7 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
             assert (await refund).cents == 5
 
 
+@pytest.mark.slow
 async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_path, server, monkeypatch):
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     async with running("dashboard", "--url", server.url, "--port", "0", "--json") as process:
@@ -290,6 +297,7 @@ async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_
         assert (await end(process, signal.SIGTERM)).status == 0
 
 
+@pytest.mark.slow
 def test_the_dashboard_needs_only_the_extra_web(url, tmp_path):
     program = f"""
 import asyncio, pathlib, sys

@@ -201,6 +201,7 @@ async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp
         assert (await get(session)).startswith("503")
 
 
+@pytest.mark.slow
 async def test_the_commands_serve_a_cohort(tmp_path):
     (cohort := tmp_path / "cohort.vcf.gz").write_bytes(gzip.compress(vcf("2 100 C A 0/1 0/1")))
     serve = ["data", "serve", str(cohort), "--assembly", "GRCh37", "--least", "2", "--name", "north"]

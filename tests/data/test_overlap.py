@@ -64,6 +64,7 @@ async def test_a_short_list_is_compared_with_the_list_that_a_restarted_agent_has
         assert await overlap(node, ["DE09", "de03"], to="bank") == {"de03"}
 
 
+@pytest.mark.slow
 async def test_lists_may_be_larger_than_one_message(tmp_path):
     broker = MemoryBroker(max_payload=32_000)
     agent = list_owner(tmp_path, [f"DE{n}" for n in range(1100)], most=2000)

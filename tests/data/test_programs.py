@@ -22,6 +22,8 @@ from tests.hire.market import ECHO, program
 
 from .owners import asker, owner
 
+pytestmark = pytest.mark.slow
+
 ANNA = KeyPair.create()
 TABLE = "Title\nID;Age;Stage;Sex;Note\n1;34,0;1;F;secret, rare\n"
 CLEAN = b'id,age,stage,sex,Note\n1,34,1,f,"secret, rare"\n'

@@ -153,6 +153,7 @@ async def test_invalid_questions_and_strangers_cost_nothing(tmp_path):
     assert read_records(tmp_path / "north") == []
 
 
+@pytest.mark.slow
 async def test_an_owner_that_leaves_during_a_question_is_a_failure(tmp_path, monkeypatch):
     entered, release, answer = threading.Event(), threading.Event(), _table_owner.TableOwner._answer
 

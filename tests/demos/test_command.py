@@ -29,6 +29,7 @@ def command(code: str, *words: str, home: Path) -> subprocess.CompletedProcess[s
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -59,6 +60,7 @@ def test_what_it_lacks_is_told_in_one_line(module: str, words: tuple[str, ...], 
     assert (done.returncode, done.stdout, done.stderr) == (2, "", f"error: {says}\n")
 
 
+@pytest.mark.slow
 def test_the_wheel_has_the_telemetry_with_its_licence(tmp_path: Path) -> None:
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path)]
     subprocess.run(build, cwd=ROOT, capture_output=True, check=True)

@@ -44,6 +44,7 @@ def test_a_module_that_never_was_is_not_found() -> None:
         importlib.import_module("examples.shuttle.nowhere")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     ["examples.shuttle", "examples.e08_shuttle", "examples.shuttle.process", "examples.selfhealing.worker"],

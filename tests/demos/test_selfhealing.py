@@ -27,6 +27,7 @@ def nothing_is_left(home: Path) -> None:
     assert list((home / "tmp").iterdir()) == [], "its folder is gone"
 
 
+@pytest.mark.slow
 def test_an_agent_is_killed_and_the_answer_is_that_of_a_plain_loop(tmp_path: Path) -> None:
     report = tmp_path / "report.html"
     done = run(DEMO, "--fault", "kill", *SMALL, "--json", "--report", str(report), home=tmp_path)
@@ -44,6 +45,7 @@ def test_an_agent_is_killed_and_the_answer_is_that_of_a_plain_loop(tmp_path: Pat
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_with_identities_it_heals_as_well(tmp_path: Path) -> None:
     done = run(DEMO, "--secure", "--fault", "kill", *SMALL, "--json", home=tmp_path)
     verdict = json.loads(done.out)
@@ -56,6 +58,7 @@ def test_with_identities_it_heals_as_well(tmp_path: Path) -> None:
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_interrupted_it_ends_everything(tmp_path: Path) -> None:
     process = start(DEMO, *SMALL, home=tmp_path)
     workers = f"{DEMO}._agent_process"
@@ -91,6 +94,7 @@ def test_options_that_make_sense() -> None:
     assert parse(["--fault", "stop, kill,stop"]).fault == ("stop", "kill", "stop")
 
 
+@pytest.mark.slow
 def test_a_file_that_can_not_be_read_is_told(tmp_path: Path) -> None:
     done = run(DEMO, "--data", str(tmp_path / "none.csv"), home=tmp_path)
     assert done.status == 2

@@ -35,6 +35,7 @@ def nothing_is_left(home: Path) -> None:
     until(lambda: not processes_with(str(home)), f"processes of {home} have ended")
 
 
+@pytest.mark.slow
 def test_the_whole_stream_with_a_detector_killed(tmp_path: Path) -> None:
     verdict = result(run(DEMO, "--json", "--kill", home=tmp_path))
     assert verdict["records"] == 49097
@@ -48,6 +49,7 @@ def test_the_whole_stream_with_a_detector_killed(tmp_path: Path) -> None:
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_with_identities_too_and_plain_lines_and_a_table_where_there_is_no_terminal(tmp_path: Path) -> None:
     done = run(DEMO, "--secure", "--kill", "--detectors", "2", "--limit", "12000", home=tmp_path)
     assert done.status == 0, str(done)
@@ -62,6 +64,7 @@ def test_with_identities_too_and_plain_lines_and_a_table_where_there_is_no_termi
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_file_of_ones_own_on_ones_own_broker(tmp_path: Path, broker: NatsServer) -> None:
     rng = random.Random(4)
     rows = [(rng.gauss(0, 1), rng.gauss(5, 2), 0) for _ in range(1500)]
@@ -105,6 +108,7 @@ def test_options_that_make_no_sense(words: list[str], says: str, capsys: pytest.
     assert says in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_file_that_can_not_be_read_is_told_at_once(tmp_path: Path) -> None:
     done = run(DEMO, "--data", "nowhere.csv", home=tmp_path)
     assert done.status == 2
@@ -112,6 +116,7 @@ def test_a_file_that_can_not_be_read_is_told_at_once(tmp_path: Path) -> None:
     assert "Traceback" not in done.err
 
 
+@pytest.mark.slow
 def test_no_broker_is_a_failed_run(tmp_path: Path) -> None:
     done = run(DEMO, "--url", "nats://127.0.0.1:1", home=tmp_path)
     assert done.status == 1
@@ -139,6 +144,7 @@ def begun(long_file: str, home: Path) -> Any:
     return process
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_ctrl_c_ends_all_processes(long_file: str, tmp_path: Path, number: signal.Signals, status: int) -> None:
     process = begun(long_file, tmp_path)
@@ -150,6 +156,7 @@ def test_ctrl_c_ends_all_processes(long_file: str, tmp_path: Path, number: signa
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_when_the_parent_is_killed_the_others_end_by_themselves(long_file: str, tmp_path: Path) -> None:
     process = begun(long_file, tmp_path)
     assert len(processes_with(str(tmp_path / "tmp"))) >= 4
@@ -158,6 +165,7 @@ def test_when_the_parent_is_killed_the_others_end_by_themselves(long_file: str, 
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_desk_that_dies_is_a_failed_run_that_says_so(long_file: str, tmp_path: Path) -> None:
     process = begun(long_file, tmp_path)
     desk = [pid for pid, command in processes_with(str(tmp_path / "tmp")).items() if " alarm-desk " in command]
@@ -168,6 +176,7 @@ def test_a_desk_that_dies_is_a_failed_run_that_says_so(long_file: str, tmp_path:
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 async def test_its_agents_run_by_hand(tmp_path: Path, broker: NatsServer) -> None:
     words = [
         ("_alarm_agent:AlarmDesk", ()),

@@ -18,6 +18,7 @@ from agentbus.testing import Simulation
 from .fleet import LYING, Fleet, Truth
 
 
+@pytest.mark.slow
 def test_a_liar_is_convicted_by_a_quorum_on_each_node_within_two_seconds() -> None:
     async def scenario(sim: Simulation) -> None:
         sim.link(delay_s=(0.001, 0.02))
@@ -38,6 +39,7 @@ def test_a_liar_is_convicted_by_a_quorum_on_each_node_within_two_seconds() -> No
     Simulation(1, limit_s=200).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2])
 def test_three_liars_who_vote_for_one_another_convict_nobody_honest_and_are_convicted(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -176,6 +178,7 @@ def test_a_case_that_a_partition_cut_is_decided_on_both_sides_after_it() -> None
     Simulation(8, limit_s=100).run(scenario)
 
 
+@pytest.mark.slow
 def test_who_was_cut_off_while_the_others_decided_learns_of_it() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)
@@ -215,6 +218,7 @@ class Broken:
             self.running -= 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [True, False])
 def test_a_reproduction_that_hangs_or_raises_finds_out_nothing_and_keeps_nobody(hangs: bool) -> None:
     async def scenario(sim: Simulation) -> None:

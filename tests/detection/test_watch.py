@@ -80,6 +80,7 @@ def test_a_single_spike_is_nothing() -> None:
     assert world.suspected == set()
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.integers(0, 2**32), st.floats(1e-4, 2.0), st.floats(1.0, 100.0))
 def test_a_fleet_that_is_slow_together_suspects_nobody(seed: int, base: float, factor: float) -> None:

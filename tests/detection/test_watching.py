@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 
+import pytest
+
 from agentbus import Agent, Context, Node, PeerId, rpc
 from agentbus.detection import Measured, WatchConfig, quorum_of
 from agentbus.errors import AgentBusError
@@ -14,6 +16,8 @@ from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 
 from .fleet import Fleet
+
+pytestmark = pytest.mark.slow
 
 WATCH = WatchConfig(probe_s=0.5, silent_s=4.0)
 

@@ -43,6 +43,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
     return unpacked(tmp_path_factory.mktemp("installed"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mapping[str, str]) -> None:
     script = tmp_path / "page.py"
@@ -59,6 +60,7 @@ def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mappin
     assert done.returncode == 0, f"{page.name}:\n{done.stdout}\n{done.stderr}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [text for _, text in STEPS], ids=[number for number, _ in STEPS])
 def test_a_tutorial_step_runs_as_its_own_file_and_prints_what_the_page_shows(step, tmp_path, installed):
     [code] = BLOCK.findall(step)

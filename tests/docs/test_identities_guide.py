@@ -146,6 +146,7 @@ def test_all_commands_are_in_a_chapter() -> None:
     assert len(chapters()) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chapter", chapters(), ids=["one machine", "a cluster", "admission"])
 def test_each_command_runs(shell: Shell, chapter: list[tuple[str, list[str]]]) -> None:
     shell.port = str(free_cluster_port())

@@ -5,6 +5,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "requests.md"
 IMPORTS = "import asyncio\nfrom agentbus import Agent, Context, Message, Node, rpc\n"
 SCENARIO = """

@@ -90,6 +90,7 @@ def test_only_recent_reports_of_configured_gateways_count(sender, age_s, wait_s,
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_the_guesser_is_blocked_everywhere_over_nats(tmp_path, broker):
     assert main(["--url", broker.url, "--json", str(tmp_path / "figures.json")]) == 0
     shared, alone = json.loads((tmp_path / "figures.json").read_text())["mean"].values()

@@ -168,6 +168,7 @@ def test_an_offer_that_comes_late_is_refused_and_its_maker_stays(story: Story) -
     assert any(deal.provider == "dan" and deal.round > 5 for deal in story.deals)
 
 
+@pytest.mark.slow
 def test_who_checks_nothing_pays_for_everything_and_who_checks_all_for_what_is_right() -> None:
     blind, careful = lived(1, 6, sample=0), lived(1, 6, sample=UNITS)
     assert (blind.lost, blind.expected, blind.exact) == (0, 0, 0)
@@ -186,12 +187,14 @@ def told(story: Story) -> dict[str, Any]:
     return document(story)
 
 
+@pytest.mark.slow
 def test_the_same_seed_the_same_story_and_another_another() -> None:
     first, again, other = [lived(seed, 3) for seed in (5, 5, 6)]
     assert told(first) == told(again)
     assert told(first)["deals"] != told(other)["deals"]
 
 
+@pytest.mark.slow
 async def test_on_a_broker_it_is_the_same(broker: NatsServer) -> None:
     here, there = [await live(3, 4, 3, url, patience_s=30.0) for url in (HERE, broker.url)]
     assert told(here) == told(there)
@@ -340,6 +343,7 @@ async def test_the_arbiter_believes_the_ledger_and_not_a_tale(monkeypatch: pytes
 # -- the program -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_what_it_prints_writes_and_draws(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["--rounds", "4", "--json", str(tmp_path / "it.json"), "--svg", str(tmp_path / "it.svg")]
     assert main(words) == 0
@@ -357,6 +361,7 @@ def test_what_it_prints_writes_and_draws(tmp_path: Path, capsys: pytest.CaptureF
     assert "the ledger is sound" in out
 
 
+@pytest.mark.slow
 def test_money_that_is_missing_is_told(story: Story) -> None:
     poorer = {name: cents - (name == "lab-1") for name, cents in story.left.items()}
     assert not replace(story, left=poorer).conserved

@@ -64,6 +64,7 @@ async def test_couriers_who_help_are_the_optimum_when_none_is_full() -> None:
     assert found.welfare == found.best
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 async def test_helping_costs_least_and_competing_most(seed: int) -> None:
     helping, between, competing = [
@@ -96,6 +97,7 @@ async def test_a_job_that_nobody_wants_is_not_done() -> None:
     assert (found.done, found.cost, found.paid, found.ratio) == (0, 0, 0, 1)
 
 
+@pytest.mark.slow
 def test_the_same_seed_tells_the_same_and_another_another(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     files = tmp_path / "it.json", tmp_path / "it.svg"
 

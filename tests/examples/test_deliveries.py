@@ -41,6 +41,7 @@ def short_planning(monkeypatch):
     monkeypatch.setattr(planner, "ITERATIONS", 100)
 
 
+@pytest.mark.slow
 def test_trade_shortens_the_routes(tmp_path):
     figures, picture = tmp_path / "figures.json", tmp_path / "picture.svg"
     assert main(["--orders", "40", "--runs", "3", "--json", str(figures), "--svg", str(picture)]) == 0

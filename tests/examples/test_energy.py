@@ -114,6 +114,7 @@ def test_what_comes_from_nowhere_is_found() -> None:
 # -- the day -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nobody_loses_by_trading(seed: int) -> None:
     before, after = alone(seed), once(seed)
@@ -131,6 +132,7 @@ def test_nobody_loses_by_trading(seed: int) -> None:
     assert FEED_IN <= min(prices) <= max(prices) <= RETAIL
 
 
+@pytest.mark.slow
 def test_one_fails_at_noon_and_the_others_go_on() -> None:
     fails = "house-14"
     before, well, failed = alone(1), once(1), once(1, fails)
@@ -150,11 +152,13 @@ def test_one_fails_at_noon_and_the_others_go_on() -> None:
     assert failed.books.accounts[fails].sold < well.books.accounts[fails].sold
 
 
+@pytest.mark.slow
 async def test_on_a_broker_it_is_the_same_day(broker: NatsServer) -> None:
     here, there = [await together(3, url, patience_s=60.0) for url in (TOWN, broker.url)]
     assert told(here) == told(there)
 
 
+@pytest.mark.slow
 def test_the_same_seed_the_same_day_and_another_another() -> None:
     assert told(once(1)) == told(lived(1))
     assert told(once(1)) != told(once(2))
@@ -211,6 +215,7 @@ async def test_orders_that_make_no_sense_are_refused() -> None:
 # -- the program -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_what_it_prints_writes_and_draws(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["--json", str(tmp_path / "it.json"), "--svg", str(tmp_path / "it.svg")]
     assert main(words) == 0

@@ -23,6 +23,7 @@ def test_the_readme_has_a_line_for_each_example() -> None:
     assert sorted(listed) == sorted([*programs, "frameworks", "synadia_bridge"])
 
 
+@pytest.mark.slow
 def test_an_example_runs_as_a_file_from_another_folder(tmp_path: Path, broker: NatsServer) -> None:
     command = [sys.executable, ROOT / "examples" / "e01_hello.py"]
     variables = {**environment(tmp_path, broker.url), "PYTHONPATH": ""}
@@ -43,6 +44,7 @@ def test_hello_on_the_embedded_server(tmp_path: Path) -> None:
     assert lines(run("examples.e01_hello", home=tmp_path)) == [HELLO]
 
 
+@pytest.mark.slow
 def test_hello_takes_the_url_from_the_environment(tmp_path: Path) -> None:
     refused = run("examples.e01_hello", home=tmp_path, url="carrier-pigeon://loft")
     assert refused.status != 0
@@ -79,6 +81,7 @@ def test_work_queue(tmp_path: Path, broker: NatsServer) -> None:
     assert len(counts) >= 3, "of four workers, one without a job in sixty is chance; two are not"
 
 
+@pytest.mark.slow
 def test_durable_orders(tmp_path: Path, broker: NatsServer) -> None:
     stored, killed, count = lines(run("examples.e05_durable_orders", home=tmp_path, url=broker.url))
     assert stored == "20 orders are stored"
@@ -90,10 +93,12 @@ def test_durable_orders(tmp_path: Path, broker: NatsServer) -> None:
     assert int(again[1]) >= 1
 
 
+@pytest.mark.slow
 def test_durable_orders_with_all_processes_on_the_embedded_server(tmp_path: Path) -> None:
     assert lines(run("examples.e05_durable_orders", home=tmp_path))[-1].startswith("20 of 20 orders are done")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("embedded", [False, True], ids=["nats", "embedded"])
 def test_foreign_client(tmp_path: Path, broker: NatsServer, embedded: bool) -> None:
     *good, bad = lines(run("examples.e06_foreign_client", home=tmp_path, url=None if embedded else broker.url))
@@ -106,6 +111,7 @@ def test_foreign_client(tmp_path: Path, broker: NatsServer, embedded: bool) -> N
     assert bad.startswith("a bad call: error 400: not examples.climate.v1.TargetRequest")
 
 
+@pytest.mark.slow
 def test_simulation(tmp_path: Path) -> None:
     first, second, other, logs = lines(run("examples.e07_simulation", home=tmp_path))
     assert first == second

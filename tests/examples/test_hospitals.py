@@ -22,6 +22,7 @@ def test_each_case_is_with_one_clinic() -> None:
     assert not np.array_equal(one["island"].x, other["island"].x)
 
 
+@pytest.mark.slow
 def test_hospitals_compares_four_kinds_of_training(
     tmp_path: Path, broker: NatsServer, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -18,6 +18,7 @@ def test_each_look_finds_the_person_with_probability_seven_tenths():
     assert chance_found([0.5, 0.3, 0.2], [[0, 1], [0]]) == pytest.approx(0.5 * 0.91 + 0.3 * 0.7)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lost", "steps"), [(3, [40, 42, 42, 40, 42, 42, 40, 42]), (8, [40] * 8)])
 def test_drones_fly_one_cell_per_step_until_they_are_lost(lost, steps):
     for tracks in (swarm(probability_map(1), 1, 42, lost, 0.1), strips(42, lost)):
@@ -57,6 +58,7 @@ def test_the_track_of_a_restarted_drone_replaces_its_longer_track():
     assert list(listener.others["other"].cells) == restarted.cells
 
 
+@pytest.mark.slow
 def test_the_swarm_beats_both_references(tmp_path, capsys):
     figures, picture = tmp_path / "figures.json", tmp_path / "picture.svg"
     assert main(["--steps", "50", "--watch", "--json", str(figures), "--svg", str(picture)]) == 0

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import nats
+import pytest
 from synadia_ai.agents import Agents, ResponseChunk
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Part
 from examples.synadia_bridge import SynadiaBridge
+
+pytestmark = pytest.mark.slow
 
 
 class Speller(Agent):

@@ -173,6 +173,7 @@ async def leave_after_first_word(client):
     return task.id
 
 
+@pytest.mark.slow
 async def test_every_binding_and_version_streams_an_answer(world):
     for agent in ("quick", "lasting"):
         for binding in ("JSONRPC", "HTTP+JSON"):
@@ -374,6 +375,7 @@ async def test_a2a_agent_streams_and_continues_sessions_and_traces(world):
         await world.node.request(Ask(text="refuse"), Part, to="partner")
 
 
+@pytest.mark.slow
 async def test_a2a_agent_cancels_the_task_at_the_deadline(world):
     await partner(world)
     await world.node.request(Ask(text="ready"), Part, to="partner")
@@ -407,6 +409,7 @@ async def test_a2a_agent_reports_a_wrong_key_and_wrong_arguments(world):
         A2aAgent(world.base, headers={"Authorization": "Bearer key\n"})
 
 
+@pytest.mark.slow
 async def test_tasks_and_a2a_agent_work_in_a_realm_with_identities(tmp_path):
     clients = tmp_path / "clients.toml"
     headers = {"Authorization": f"Bearer {add_client(clients, 'anna', [])}"}

@@ -199,6 +199,7 @@ async def test_gateway_behind_a_proxy():
         assert events(await site.http.post("/team/mcp", json=ping, headers=headers))[0]["result"] == {}
 
 
+@pytest.mark.slow
 async def test_gateway_with_tls_in_a_realm_with_identities(path, tmp_path, world):
     def node(name, agents, *clients):
         return world.node(name, agents, names=(*agents, *clients))

@@ -105,6 +105,7 @@ async def test_only_allowed_tools_are_served_and_approvals_hold_them(url):
             assert (part.waits_for, bool(part.question_id)) == ("travel", True)
 
 
+@pytest.mark.slow
 async def test_cancellation_and_deadlines_reach_the_mcp_server(url):
     async with weather() as server, Node(url, agents={"weather": McpTools(f"{server.url}/mcp")}) as node:
         waiting = asyncio.create_task(call(node, "wait"))
@@ -133,6 +134,7 @@ async def test_tools_come_back_with_their_server(url):
                 assert f"new{number}" in await names(node)
 
 
+@pytest.mark.slow
 async def test_a_command_that_is_killed_or_hangs_is_started_again_and_no_process_remains(url):
     tools = McpTools(command=[sys.executable, foreign_mcp_server.__file__], timeout_s=2)
 

@@ -189,6 +189,7 @@ async def test_decision_counts_only_from_its_client_and_with_a_valid_key(tmp_pat
         assert site.shop.orders == []
 
 
+@pytest.mark.slow
 async def test_stdio_server_logs_elsewhere_and_announces_late_agents(tmp_path, monkeypatch):
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     received = asyncio.Queue()

@@ -24,6 +24,7 @@ beliefs = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(beliefs)
 def test_a_belief_comes_back(belief: Belief) -> None:
     back = from_belief(to_belief(belief, 100.0), 1100.0, 600.0)

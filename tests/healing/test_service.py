@@ -19,6 +19,7 @@ from tests.healing.fleet import Fleet
 WITNESSES = ["n0", "n1", "n2", "n4"]
 
 
+@pytest.mark.slow
 def test_a_liar_is_refused_by_all_restarted_once_and_trusted_after_probation() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)
@@ -49,6 +50,7 @@ def test_a_liar_is_refused_by_all_restarted_once_and_trusted_after_probation() -
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_when_the_chosen_one_dies_the_next_asks() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)
@@ -161,6 +163,7 @@ def test_the_log_waits_for_the_broker_and_is_complete() -> None:
     Simulation(7).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_dry_run_tells_and_does_nothing() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim, HealingConfig(dry_run=True))
@@ -219,6 +222,7 @@ def test_a_callback_that_raises_is_told() -> None:
     Simulation(10).run(scenario)
 
 
+@pytest.mark.slow
 def test_with_membership_a_crashed_node_is_rehosted_and_back_on_probation() -> None:
     async def scenario(sim: Simulation) -> None:
         rehosted: list[tuple[str, str]] = []
@@ -270,6 +274,7 @@ def test_with_delays_and_deaths_a_liar_is_restarted_exactly_once(seed: int) -> N
     Simulation(seed).run(scenario)
 
 
+@pytest.mark.slow
 def test_random_faults_leave_most_of_the_fleet_at_work() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim, HealingConfig(faulty=3))

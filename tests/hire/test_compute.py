@@ -32,6 +32,7 @@ def running(url, tmp_path):
     return start
 
 
+@pytest.mark.slow
 async def test_a_job_is_checked_and_paid_and_its_record_is_kept(running):
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
         record = {}
@@ -44,6 +45,7 @@ async def test_a_job_is_checked_and_paid_and_its_record_is_kept(running):
         assert job.runs < 90
 
 
+@pytest.mark.slow
 async def test_faulty_providers_are_left_out_and_a_cheat_is_not_paid(running):
     lied = asyncio.Event()
 

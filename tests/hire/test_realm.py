@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from agentbus import Node
 from agentbus.hire import compute, hire, listings
 from agentbus.market import EscrowClient, EscrowLedger, audit
@@ -10,6 +12,8 @@ from tests.cli.commands import agentbus
 from tests.security.realms.conftest import worlds  # noqa: F401
 
 from .market import ECHO, RealProvider, Words, cost, fund, read, shop
+
+pytestmark = pytest.mark.slow
 
 
 async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, monkeypatch):  # noqa: F811

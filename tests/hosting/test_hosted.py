@@ -295,6 +295,7 @@ async def test_model_calls_and_tool_calls_are_recorded(world, framework):
     assert "support calls fail, arguments {}, error fail failed" in rows
 
 
+@pytest.mark.slow
 async def test_the_team_of_the_example_shares_a_tool_an_approval_and_a_budget(monkeypatch):
     assert len(inspect.getsource(team).splitlines()) <= 60
     async with ScriptedServer(strict=True) as server, client_of(server.url) as client:
@@ -396,6 +397,7 @@ async def test_a_durable_turn_repeats_no_finished_call(world):
     assert [each.role for each in await world.stored()].count("user") == 1
 
 
+@pytest.mark.slow
 async def test_a_durable_turn_repeats_only_the_unfinished_one_of_parallel_calls(world):
     release, calls = asyncio.Event(), []
 
@@ -433,6 +435,7 @@ async def test_an_own_tool_hides_a_found_tool_with_the_same_name(world, framewor
         assert await say(world.node, 'order {"cents": 1}') == "Result: ordered"
 
 
+@pytest.mark.slow
 async def test_the_tools_of_a_replaced_agent_are_found(world, monkeypatch):
     class NewShop(Agent):
         @tool
@@ -582,6 +585,7 @@ async def test_bad_arguments_are_refused_with_a_remedy(world, client):
         await langchain_tools("unicorn", node=world.node)
 
 
+@pytest.mark.slow
 def test_no_framework_is_imported_unless_it_is_used():
     code = "import sys, agentbus.conversations\n"
     code += "print({'pydantic_ai', 'agents', 'langgraph', 'langchain_core'} & {*sys.modules})"

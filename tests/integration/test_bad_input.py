@@ -170,6 +170,7 @@ def expected(subject: str, body: bytes) -> tuple[int, int]:
     return 0, len(frame.payloads)
 
 
+@pytest.mark.slow
 async def test_bad_payloads_kill_nobody_and_each_is_counted(url: str) -> None:
     loop = asyncio.get_running_loop()
     problems: list[dict[str, object]] = []
@@ -219,6 +220,7 @@ async def test_bad_payloads_kill_nobody_and_each_is_counted(url: str) -> None:
     assert problems == []
 
 
+@pytest.mark.slow
 async def test_each_payload_alone_moves_a_counter(url: str) -> None:
     """Sum by sum: the counters of the node move by as many as the payload had messages, or by one."""
     async with Node(url, agents={"target": Target()}) as node, wire(url) as bare:
@@ -244,6 +246,7 @@ def live_objects() -> Counter[str]:
     return Counter(name for thing in gc.get_objects() if (name := type(thing).__name__) in wanted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["handler", "nobody"])
 async def test_thousands_of_failing_requests_leave_nothing_behind(url: str, fault: str) -> None:
     class Failing(Agent):

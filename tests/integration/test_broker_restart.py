@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+import pytest
+
 from agentbus import Agent, AgentBusError, Context, Node, StreamLimits, on, rpc
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.integration.conftest import restarted
 from tests.nats_server import NatsServer
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 class Worker(Agent):

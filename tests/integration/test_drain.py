@@ -9,10 +9,14 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from agentbus import AgentBusError, Node
 from examples.climate.v1.climate_pb2 import Alarm, TargetReply, TargetRequest
 from tests.nats_server import NatsServer
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 

@@ -71,6 +71,7 @@ class Chain(Agent):
         return await ctx.request(Thermostat.tell_target, TargetRequest(), to="hall")
 
 
+@pytest.mark.slow
 async def test_the_api_by_example(any_url: str) -> None:
     ear = Ear()
     async with Node(any_url, realm="city", name="node-1") as node, Node(any_url, realm="city", agents=[ear]) as other:

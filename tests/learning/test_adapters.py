@@ -35,6 +35,7 @@ def federated(learners, start, rounds, **plan):
     return Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [
@@ -59,6 +60,7 @@ def test_classifiers_learn_labels_that_only_others_have(model):
     assert trained.score(x, y) > 0.95
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [SGDRegressor(random_state=1), MLPRegressor(hidden_layer_sizes=(8,), learning_rate_init=0.02, random_state=1)],
@@ -147,6 +149,7 @@ def test_what_does_not_fit_is_refused(wrong, said):
         wrong()
 
 
+@pytest.mark.slow
 def test_neither_library_is_imported():
     program = "import sys, agentbus.learning.adapters as _; sys.exit(bool({'sklearn', 'torch'} & set(sys.modules)))"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

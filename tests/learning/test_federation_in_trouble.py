@@ -179,6 +179,7 @@ async def test_false_large_answer_is_refused(size, monkeypatch):
             await anext(rounds)
 
 
+@pytest.mark.slow
 async def test_weights_that_came_in_part_are_fetched_to_the_end(monkeypatch):
     start = [np.zeros(PIECE)]  # eight pieces
     lost = []

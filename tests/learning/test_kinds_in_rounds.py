@@ -158,6 +158,7 @@ class Adapts(Owns):
         return {"up": weights[2][0]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [20_000, 400_000])
 @pytest.mark.parametrize(("seed", "limit"), [(0, 2.2), (1, 2.7)], ids=["equal start", "other start"])
 async def test_first_round_of_a_call_moves_less_than_three_times_the_trained_bytes(size, seed, limit):

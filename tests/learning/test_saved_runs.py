@@ -138,6 +138,7 @@ def test_run_without_a_round_is_not_in_the_way():
     assert simulate(pair(), work) == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_s", [0.2, 5.0], ids=["after a round", "in the first round"])
 def test_stand_by_that_differs_gets_the_error_while_the_coordinator_works(takes_s):
     async def work(sim, node):
@@ -367,6 +368,7 @@ def test_run_without_an_identity_continues_with_an_infinite_epsilon():
     assert math.isinf(federation.epsilon(4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("learner", "survives", "expected", "warning"),
     [
@@ -390,6 +392,7 @@ async def test_coordinator_on_a_new_disk(learner, survives, expected, warning, t
     assert warning in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("survives", "expected"), [(True, [[], [1, 2, 3]]), (False, [[1, 2, 3]] * 2)])
 async def test_program_with_several_calls_on_a_new_disk(survives, expected, tmp_path):
     url, start = f"memory://{tmp_path.name}", [np.zeros(300_000)]

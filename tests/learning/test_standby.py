@@ -139,6 +139,7 @@ async def stand_by(post: CoordinatorFailover) -> Saved | None:
         return await post.take()
 
 
+@pytest.mark.slow
 async def test_large_weights_go_by_the_content_store(url: str, tmp_path: Path) -> None:
     async with Node(url, content=tmp_path / "one") as one, Node(url, content=tmp_path / "two") as two:
         async with CoordinatorFailover(one, "digits") as post:
@@ -155,6 +156,7 @@ async def test_large_weights_go_by_the_content_store(url: str, tmp_path: Path) -
         assert same(final, 6, finished=True)
 
 
+@pytest.mark.slow
 async def test_large_weights_that_are_on_no_machine_that_is_there(url: str, tmp_path: Path) -> None:
     async with Node(url, content=tmp_path / "two") as two:
         async with Node(url, content=tmp_path / "one") as one, CoordinatorFailover(one, "digits") as post:
@@ -168,6 +170,7 @@ async def test_large_weights_that_are_on_no_machine_that_is_there(url: str, tmp_
                 assert same(await post.take(), 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finished", [False, True])
 async def test_weights_that_are_lost_with_their_machine_are_made_again(
     url: str, tmp_path: Path, finished: bool

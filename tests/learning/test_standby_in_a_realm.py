@@ -15,6 +15,8 @@ from tests.security.realms.world import World
 
 from .toys import Adds, interrupt
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[World]:

@@ -154,6 +154,7 @@ def test_every_byte_of_every_length_counts(short: Path, which: int, half: int) -
             path.write_bytes(content)
 
 
+@pytest.mark.slow
 def test_every_byte_of_every_tile_counts(short: Path) -> None:
     """One byte of each second hash of all tiles in one run: exactly those hashes are named, and no record."""
     tiles = [path for path in files(short) if "tile" in path.parts and "entries" not in path.parts]
@@ -220,6 +221,7 @@ def test_a_log_whose_tiles_are_gone_has_not_just_begun(tmp_path: Path) -> None:
     assert not verify(folder).ok, "it had records before these"
 
 
+@pytest.mark.slow
 def test_any_edit_anywhere_is_found_one_at_a_time(folder: Path) -> None:
     """A sample of single edits, with the record named; `bench.ledger` does all of them."""
     for path in files(folder):

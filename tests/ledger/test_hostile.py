@@ -186,6 +186,7 @@ async def test_tiles_that_a_disk_refuses_are_written_with_the_next_checkpoint(tm
     assert report.checkpoint.size == 20_001
 
 
+@pytest.mark.slow
 def test_what_a_killed_writer_left_half_written_goes_when_the_log_is_opened(tmp_path: Path) -> None:
     write(tmp_path / "log", entries(300))
     left = tmp_path / "log" / "tile" / "entries" / "001.p" / "17.new"

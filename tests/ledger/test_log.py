@@ -36,6 +36,7 @@ async def reopened(folder: Path) -> Log:
 # -- killed --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acknowledged", [1, 5, 23])
 def test_what_was_acknowledged_survives_kill_9(tmp_path: Path, acknowledged: int) -> None:
     folder = tmp_path / "log"
@@ -82,6 +83,7 @@ def test_a_journal_that_was_torn_at_any_byte_gives_its_whole_batches(
     assert verify(folder, [LOG_KEY]).ok
 
 
+@pytest.mark.slow
 def test_a_journal_that_was_altered_is_not_mended(tmp_path: Path) -> None:
     """A write that was under way is at the end. What is followed by more was acknowledged."""
     folder = tmp_path / "log"
@@ -193,6 +195,7 @@ def test_a_log_does_not_open_with_another_key(tmp_path: Path) -> None:
         asyncio.run(with_another_key())
 
 
+@pytest.mark.slow
 def test_a_log_that_is_being_written_is_audited(tmp_path: Path) -> None:
     """Files are replaced and the journal is dropped meanwhile: none of that is a finding."""
     folder = tmp_path / "log"
@@ -289,6 +292,7 @@ async def test_tiles_are_written_as_they_are_filled(tmp_path: Path) -> None:
     assert verify(folder, [LOG_KEY]).findings == ()
 
 
+@pytest.mark.slow
 async def test_whoever_gives_up_waiting_breaks_nothing(tmp_path: Path) -> None:
     """Threads can't be cancelled: what they write is in the journal, and has to be in the tree."""
     folder = tmp_path / "log"

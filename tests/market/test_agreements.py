@@ -265,6 +265,7 @@ EVENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(EVENTS, st.floats(0.0, 60.0)), max_size=25))
 def test_whatever_happens_the_ledger_does_what_it_is_instructed_and_no_money_is_lost(steps: list[Any]) -> None:
     agreement, books, now = demanded(), funded(), 0.0

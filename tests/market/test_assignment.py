@@ -107,6 +107,7 @@ def test_prices_support_the_assignment() -> None:
     assert bidders[0].next_deadline() is None
 
 
+@pytest.mark.slow
 def test_few_bidders_cost_less_than_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """All want the same lots: the case in which prices rise in the smallest steps."""
     looked = 0

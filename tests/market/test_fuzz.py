@@ -28,6 +28,8 @@ from agentbus.market import (
 
 from .patience import patient
 
+pytestmark = pytest.mark.slow
+
 Machine = SealedAuction | CommitReveal | EnglishAuction | DutchAuction
 NONCE = bytes(16)
 

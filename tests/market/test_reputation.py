@@ -31,6 +31,7 @@ def test_it_is_networkx_s_personalised_pagerank(agents: int) -> None:
 dealings = st.lists(st.tuples(st.integers(0, 6), st.integers(0, 6), st.sampled_from([-1.0, 0.3, 1.0])), max_size=25)
 
 
+@pytest.mark.slow
 @patient
 @given(dealings, st.sampled_from([0.05, 0.15, 0.5, 0.9]))
 def test_it_is_the_eigenvector(told: list[tuple[int, int, float]], alpha: float) -> None:

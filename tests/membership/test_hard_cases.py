@@ -304,6 +304,7 @@ def stress(world: World, stopped: int, stop_s: float, run_s: float, seed: int) -
     return len(false), sum(told.by not in victims for told in false), sum(world.sent.values()) - sent
 
 
+@pytest.mark.slow
 def test_members_that_stand_still_again_and_again_accuse_nobody() -> None:
     plain = quick(local_health=False, nacks=False, buddy=False, confirm=False, freeze=False)
     totals = {}

@@ -137,6 +137,7 @@ def test_after_its_last_word_a_machine_is_silent() -> None:
 # -- detecting -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_crash_among_128_is_declared_in_time_and_known_to_all() -> None:
     world = World(7)
     world.populate(128)

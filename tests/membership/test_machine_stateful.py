@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -25,6 +26,8 @@ from agentbus.membership._model import (
     Word,
 )
 from tests.membership.world import quick
+
+pytestmark = pytest.mark.slow
 
 NAMES = ("me", "a", "b", "c", "d")
 names = st.sampled_from(NAMES)

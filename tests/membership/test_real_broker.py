@@ -6,11 +6,15 @@ import asyncio
 import signal
 from pathlib import Path
 
+import pytest
+
 from agentbus import Node
 from agentbus.membership import Membership, local
 from tests.cli.commands import python
 from tests.nats_server import NatsServer
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import asyncio, sys

@@ -114,6 +114,7 @@ def test_a_partition_ends_with_everybody_back_in_the_same_life() -> None:
     Simulation(3).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_broker_that_is_gone_for_ten_seconds_costs_nobody_its_life() -> None:
     async def scenario(sim: Simulation) -> None:
         nodes = await start(sim, 9)
@@ -177,6 +178,7 @@ def test_membership_that_is_started_again_is_taken_back() -> None:
     Simulation(7).run(scenario)
 
 
+@pytest.mark.slow
 def test_forty_nodes_of_25_agents_come_together_and_half_of_them_go() -> None:
     async def scenario(sim: Simulation) -> None:
         nodes: list[Node] = []
@@ -194,6 +196,7 @@ def test_forty_nodes_of_25_agents_come_together_and_half_of_them_go() -> None:
     Simulation(8).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_packet_in_anothers_name_is_not_heard() -> None:
     async def scenario(sim: Simulation) -> None:
         nodes = await start(sim, 3)

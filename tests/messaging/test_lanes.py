@@ -117,6 +117,7 @@ def test_a_lane_is_empty_after_its_frame_was_taken() -> None:
     assert (gathered.payloads, gathered.traces, gathered.calls, gathered.size) == ([], [], [], 0)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)  # a frame is two hundred draws
 @given(data=st.data(), max_payload=st.integers(600, 4000))
 def test_no_frame_is_larger_than_the_wire_takes(data: st.DataObject, max_payload: int) -> None:

@@ -73,6 +73,7 @@ def same(one: Frame, other: Frame) -> bool:
     return all(getattr(one, name) == getattr(other, name) for name in COLUMNS)
 
 
+@pytest.mark.slow
 @given(frame=frames())
 def test_a_frame_comes_back_as_it_was(frame: Frame) -> None:
     assert same(decode_frame(encode_frame(frame)), frame)
@@ -102,6 +103,7 @@ def test_arbitrary_bytes_are_a_frame_or_a_mismatch(body: bytes) -> None:
         encode_frame(frame)
 
 
+@pytest.mark.slow
 @given(frame=frames(), cut=st.integers(0, 400), noise=st.binary(max_size=8))
 def test_a_damaged_frame_is_a_frame_or_a_mismatch(frame: Frame, cut: int, noise: bytes) -> None:
     body = encode_frame(frame)
@@ -201,6 +203,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(value=json_values)
 @pytest.mark.parametrize("kind", [Reading, struct_pb2.Struct, timestamp_pb2.Timestamp, struct_pb2.Value])
 def test_any_json_is_a_message_or_a_mismatch(kind: type, value: object) -> None:

@@ -20,6 +20,8 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
 from bench.site_network import HOST, PatientNode, SiteNetwork, Uplink, until
 
+pytestmark = pytest.mark.slow
+
 
 class Note(Message, package="sitetest"):
     text: str

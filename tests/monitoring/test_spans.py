@@ -169,6 +169,7 @@ def test_an_invalid_sample_is_refused():
         spans(sample=10)
 
 
+@pytest.mark.slow
 async def test_run_traces_across_processes_if_the_environment_names_a_collector(tmp_path, provider):
     server = NatsServer(tmp_path).start()
 

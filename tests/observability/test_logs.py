@@ -146,6 +146,7 @@ def test_a_programs_own_set_up_is_left_alone() -> None:
         assert root.handlers == [mine]
 
 
+@pytest.mark.slow
 def test_importing_agentbus_sets_nothing_up() -> None:
     code = (
         "import structlog, logging, agentbus, agentbus.node, agentbus.observability._log_setup\n"

@@ -90,6 +90,7 @@ def test_no_private_path_has_an_entry() -> None:
     assert [path for path in MOVED if "._" in path] == []
 
 
+@pytest.mark.slow
 def test_python_runs_a_module_by_its_released_path() -> None:
     command = [sys.executable, "-m", "agentbus.demos.selfhealing", "--help"]
     assert "usage:" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
@@ -116,6 +117,7 @@ def test_type_checkers_find_each_path_that_pages_and_examples_show() -> None:
         assert any(file.exists() for file in (Path(f"{place}.py"), Path(f"{place}.pyi"), place / "__init__.py")), path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_a_released_program_runs(program: str) -> None:
     command = [sys.executable, "-W", "error::RuntimeWarning", "-m", program, "--help"]

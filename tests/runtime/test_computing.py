@@ -279,6 +279,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["thread", "process"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_program_ends_though_a_function_runs(where: str, number: int, tmp_path: Path) -> None:
@@ -298,6 +299,7 @@ def test_a_program_ends_though_a_function_runs(where: str, number: int, tmp_path
         asyncio.run(until((tmp_path / "it.over").exists))
 
 
+@pytest.mark.slow
 def test_a_process_ends_when_its_program_is_killed(tmp_path: Path) -> None:
     program = subprocess.Popen(
         [sys.executable, "-c", PROGRAM, str(tmp_path), "process"], cwd=ROOT, stderr=subprocess.DEVNULL
@@ -308,6 +310,7 @@ def test_a_process_ends_when_its_program_is_killed(tmp_path: Path) -> None:
     asyncio.run(until((tmp_path / "it.over").exists))
 
 
+@pytest.mark.slow
 def test_a_program_without_the_usual_guard_is_told(tmp_path: Path) -> None:
     script = tmp_path / "program.py"
     script.write_text(

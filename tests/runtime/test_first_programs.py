@@ -228,6 +228,7 @@ run(Greeter(), url="memory://", realm="shop")
 """
 
 
+@pytest.mark.slow
 def test_run_logs_how_to_call_its_agent() -> None:
     with subprocess.Popen([sys.executable, "-c", GREETER], stderr=subprocess.PIPE, text=True) as program:
         try:
@@ -238,6 +239,7 @@ def test_run_logs_how_to_call_its_agent() -> None:
     assert "agentbus call greeter greet JSON --realm shop --url memory://" in line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-", "close"])
 def test_a_program_starts_and_ends_without_standard_files(closed: str) -> None:
     ended = subprocess.run(

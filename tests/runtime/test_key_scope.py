@@ -306,6 +306,7 @@ def test_each_further_node_warns_once_unless_the_scope_is_chosen(key_scope, warn
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_a_server_without_jetstream_fails_the_start(tmp_path):
     server = NatsServer(tmp_path, jetstream=False).start()
     try:

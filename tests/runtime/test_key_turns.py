@@ -26,6 +26,7 @@ def first_byte(inbound: Inbound, index: int) -> tuple[int]:
     return (inbound.frame.payloads[index][0],)
 
 
+@pytest.mark.slow
 @given(
     frames=st.lists(st.lists(st.integers(0, 3), min_size=1, max_size=5), min_size=1, max_size=8),
     workers=st.integers(1, 4),

@@ -51,6 +51,7 @@ class Client(Agent):
         return StringValue(value="there")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error", [ConnectionError("refused"), ExceptionGroup("all failed", [OSError()]), NotConnected("no link")]
 )

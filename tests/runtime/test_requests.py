@@ -83,6 +83,7 @@ async def test_more_receivers_than_are_remembered_are_still_reached(url: str) ->
         assert len(node.port.routes) <= 1024
 
 
+@pytest.mark.slow
 async def test_gather_hears_all_who_answer_and_who_failed(url: str) -> None:
     agents = {"a": Thermostat(1), "b": Thermostat(2), "c": Thermostat(error=Refused("not today"))}
     async with Node(url, agents=agents) as node, Node(url, agents={"d": Thermostat(4)}):

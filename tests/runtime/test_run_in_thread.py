@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import threading
 
+import pytest
+
 from agentbus import Agent, Context, Node, Supervision, every
 from agentbus.errors import AgentStopped
 from agentbus.runtime._run_entry_point import host
+
+pytestmark = pytest.mark.slow
 
 
 class Brief(Agent):

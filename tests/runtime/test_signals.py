@@ -76,6 +76,7 @@ def test_a_forked_process_has_the_programs_handler(loop: Loop, told: list[int]) 
     assert told == []
 
 
+@pytest.mark.slow
 def test_a_signal_right_after_a_fork_is_not_lost() -> None:
     """As when a pool of processes is ended as soon as it has done its work."""
 
@@ -144,6 +145,7 @@ async def test_run_ends_on_a_signal(url: str) -> None:
     assert log == ["init", "start", "stop"] * 2
 
 
+@pytest.mark.slow
 def test_run_hosts_agents_until_a_signal(monkeypatch: pytest.MonkeyPatch) -> None:
     log: list[str] = []
 

@@ -231,6 +231,7 @@ def test_a_lost_part_is_reported(after_s: float) -> None:
     simulated(scenario)
 
 
+@pytest.mark.slow
 def test_an_answer_may_take_long_but_not_without_parts() -> None:
     async def scenario(sim: Simulation) -> None:
         await sim.node("host", agents=[Worker()])
@@ -365,6 +366,7 @@ def test_an_agent_that_gives_no_signs_has_five_seconds_for_its_answer() -> None:
     simulated(scenario)
 
 
+@pytest.mark.slow
 async def test_signs_speak_of_all_requests_of_a_node(url: str) -> None:
     """One sign for any number of requests, after 25 to 50 ms, then each second: so a quick answer costs none."""
     assert FIRST_S == 0.025

@@ -406,6 +406,7 @@ def test_an_agent_that_stops_answers_for_what_it_has_offered() -> None:
     assert all(not isinstance(deal, BaseException) for deal in deals), "those that a gave up are b's"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "kind"),
     [

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from itertools import pairwise
 
+import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
@@ -32,6 +33,7 @@ class Desk(Agent):
         self.heard[second.value] += 1
 
 
+@pytest.mark.slow
 def test_it_is_heard_again_when_it_has_stopped_and_not_before() -> None:
     desk, keeper = Desk(), Scorekeeper(SOON, electorate=electorate("a", "b"))
 

@@ -17,6 +17,8 @@ from tests.wire import wire
 
 from .realm import guard
 
+pytestmark = pytest.mark.slow
+
 LOG = "city.log.examples-climate-v1-Alarm"
 ROOM = 64 << 10
 EPOCHS = 600

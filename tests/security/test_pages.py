@@ -175,6 +175,7 @@ ACTS = st.lists(
 Act = tuple[str, str, int, int, int, bool]
 
 
+@pytest.mark.slow
 @settings(max_examples=80)
 @given(ACTS, st.booleans())
 def test_a_frame_is_handled_from_one_place_whatever_is_forgotten(acts: list[Act], lies: bool) -> None:

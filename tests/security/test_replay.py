@@ -184,6 +184,7 @@ def test_open_claims_have_a_limit() -> None:
 ACTS = st.lists(st.tuples(st.sampled_from(["deliver", "complete"]), st.integers(1, 12), st.integers(1, 3)), max_size=60)
 
 
+@pytest.mark.slow
 @given(ACTS)
 def test_claims_are_as_a_model_that_remembers_all_and_outlive_being_kept(
     acts: list[tuple[str, int, int]],

@@ -30,6 +30,7 @@ def test_a_public_key():
 """
 
 
+@pytest.mark.slow
 def test_a_test_that_shows_a_seed_fails_and_one_that_shows_a_public_key_passes(tmp_path: Path) -> None:
     pair, test = KeyPair.create(), tmp_path / "test_printing.py"
     test.write_text(PRINTING.format(seed=pair.reveal_seed(), public=pair.public))

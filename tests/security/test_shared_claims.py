@@ -5,10 +5,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.security._replay_claims import Claims, ClaimVerdict, SharedClaims
+
+pytestmark = pytest.mark.slow
 
 NODES = ("a", "b")
 NUMBERS = st.sampled_from([1, 1, 2, 4098, 9000])

@@ -55,6 +55,7 @@ def test_the_layout_is_as_it_is_written_down() -> None:
     assert signable("x", "yz", rest) == DOMAIN + hashed
 
 
+@pytest.mark.slow
 @given(HEADERS, st.binary(max_size=300))
 def test_what_is_said_is_read(header: Header, body: bytes) -> None:
     frame = sealed(header, body)

@@ -17,6 +17,8 @@ from agentbus.security.admission import Admitted, Application, Quota, vouch
 from agentbus.security.electorate import Electorate, Register
 from agentbus.testing import Simulation
 
+pytestmark = pytest.mark.slow
+
 ISSUER = KeyPair(b"i" * 32)
 HONEST = [f"h-{number}" for number in range(4)]
 CROWD = [f"s-{number}" for number in range(4 * len(HONEST))]

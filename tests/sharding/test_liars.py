@@ -61,6 +61,7 @@ class Trap(Sensitive):
 Accusation = tuple[PeerId, str]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("liar", "honest_kind"),
     [(WrongResults, Chain), (PoisonedCheckpoints, Chain), (Rubbish, Chain), (Trap, Sensitive)],

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from agentbus import Agent, Context, Node, PeerId, every
 from agentbus.membership import Membership
 from agentbus.membership import local as fast
@@ -92,6 +94,7 @@ def test_a_worker_that_supervision_gives_up_leaves_its_shards_to_others() -> Non
     Simulation(3, limit_s=300.0).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_minority_that_is_cut_off_loses_its_shards_and_gets_work_again() -> None:
     inputs = batches(120)
 

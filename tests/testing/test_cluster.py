@@ -14,6 +14,7 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._transport import NatsTransport
 
 
+@pytest.mark.slow
 async def test_no_write_is_lost_with_the_leader_and_no_change_is_left_out() -> None:
     async with Cluster(3) as cluster:
         transports = [NatsTransport(cluster.url_of(index), name=f"n{index}") for index in range(3)]
@@ -55,6 +56,7 @@ async def test_no_write_is_lost_with_the_leader_and_no_change_is_left_out() -> N
             await transport.close()
 
 
+@pytest.mark.slow
 async def test_a_cluster_of_one_and_its_errors() -> None:
     async with Cluster(1, settings={"max_payload": 4096}) as cluster:
         transport = NatsTransport(cluster.url, name="one")

@@ -18,6 +18,7 @@ def test_every_name_is_there() -> None:
         _ = agentbus.testing.Simulator  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_importing_it_needs_no_security_extra() -> None:
     program = "import sys, agentbus.testing; print([m for m in sys.modules if m in ('cryptography', 'nacl')])"
     run = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True, timeout=120)

@@ -88,6 +88,7 @@ def history(seed: int, make: Make) -> None:
     assert len(acknowledged) <= len({room for room, _ in done}), f"seed {seed}: acknowledged before it was done"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(PARTS))
 def test_a_thousand_seeds_keep_the_promises(part: int) -> None:
     for seed in range(part, SEEDS, PARTS):

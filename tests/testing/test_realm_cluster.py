@@ -20,6 +20,8 @@ from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._transport import NatsTransport
 
+pytestmark = pytest.mark.slow
+
 
 def realm_of(folder: Path, servers: int) -> RealmFolder:
     ports = free_ports(2 * servers if servers > 1 else 1)

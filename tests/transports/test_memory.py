@@ -44,6 +44,7 @@ async def test_named_brokers_are_shared_within_a_loop() -> None:
     assert one.url == "memory://city"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_named_brokers_end_with_their_loop(new_loop: Any) -> None:
     brokers: list[weakref.ref[MemoryBroker]] = []

@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from agentbus.storage import Bucket
 from agentbus.transports._interface import StoredMessage
 from agentbus.transports.memory._ordered_consumer import WINDOW
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.counted_calls import counted_calls
 from tests.virtual_loop import run_virtually
+
+pytestmark = pytest.mark.slow
 
 FEW, MANY = 300, 3_000
 

@@ -49,6 +49,7 @@ async def api(transport: NatsTransport, call: str) -> dict[str, Any]:
     return await transport._stream.api(call, {}, "test", asyncio.get_running_loop().time() + 60.0)
 
 
+@pytest.mark.slow
 async def test_row_publish_has_a_deadline_and_one_id(nats_server: NatsServer, connect: Connect) -> None:
     """nats-py: publish_async futures never time out, permits are lost."""
     transport = await connect(nats_server.url)
@@ -114,6 +115,7 @@ async def test_closing_ends_what_waits_for_an_answer(nats_server: NatsServer, co
         await storing
 
 
+@pytest.mark.slow
 async def test_jetstream_that_is_not_enabled_is_told_of(
     nats_servers: Callable[..., NatsServer], connect: Connect
 ) -> None:
@@ -210,6 +212,7 @@ async def test_row_a_consumer_survives_being_away(nats_server: NatsServer, conne
         await transport.close()
 
 
+@pytest.mark.slow
 async def test_row_missed_heartbeats_are_noticed(
     nats_server: NatsServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -269,6 +272,7 @@ async def test_a_deleted_consumer_is_made_again(nats_server: NatsServer, connect
     assert transport.statistics().errors["consumer"] == 1
 
 
+@pytest.mark.slow
 async def test_a_deleted_stream_is_waited_for(
     nats_server: NatsServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +293,7 @@ async def test_a_deleted_stream_is_waited_for(
     await until(lambda: not [t for t in asyncio.all_tasks() if t.get_name().startswith("nats-consumer")], "ended")
 
 
+@pytest.mark.slow
 async def test_what_a_killed_client_asked_for_swallows_nothing(nats_server: NatsServer, connect: Connect) -> None:
     storing = await connect(nats_server.url)
     await storing.ensure_stream(STREAM)

@@ -108,6 +108,7 @@ async def test_row_shared_inbox(nats_servers: Callable[..., NatsServer], connect
     assert two.connected, "a permissions violation closes nothing"
 
 
+@pytest.mark.slow
 async def test_congestion_is_told_and_bounded(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
     nats_server.pause()

@@ -71,6 +71,7 @@ async def test_row_any_err_closes_for_good(nats_server: NatsServer, connect: Con
     assert "Unknown Protocol Operation" in statistics.last_error
 
 
+@pytest.mark.slow
 async def test_row_rotated_credentials(nats_servers: Callable[..., NatsServer]) -> None:
     """nats-py: an authorization error closes the client for good, with credentials rotated (#193, #999, #1019)."""
     server = nats_servers(extra="authorization { user: node, password: old-secret }").start()
@@ -108,6 +109,7 @@ async def test_row_rotated_credentials(nats_servers: Callable[..., NatsServer]) 
         await transport.close()
 
 
+@pytest.mark.slow
 async def test_row_reconnects_are_spread_and_never_given_up(
     nats_server: NatsServer,
 ) -> None:

@@ -80,6 +80,7 @@ async def test_row_tls_server_without_tls(connect: Connect) -> None:
         assert broker.lines == []
 
 
+@pytest.mark.slow
 async def test_tls_where_the_server_only_offers_it(nats_servers: Servers, authority: Path, connect: Connect) -> None:
     server = nats_servers(extra=f"{tls_block(authority)}\nallow_non_tls: true").start()
     secure = await connect(f"tls://{server.where}", tls=trusting(authority))

@@ -16,6 +16,7 @@ from .conftest import Connect
 from .nats_world import FakeBroker, Heard, LoopbackLoop, Proxy, Watched, run_on_loopback, until
 
 
+@pytest.mark.slow
 async def test_row_frozen_broker(nats_server: NatsServer, connect: Connect) -> None:
     """nats-py: a frozen broker is noticed after 6 minutes."""
     watched, heard = Watched(), Heard()
@@ -34,6 +35,7 @@ async def test_row_frozen_broker(nats_server: NatsServer, connect: Connect) -> N
     assert heard.bodies == [b"x"]
 
 
+@pytest.mark.slow
 def test_silence_is_noticed_within_three_seconds_and_its_end_within_two() -> None:
     """Of virtual time: how fast the machine is does not count."""
 

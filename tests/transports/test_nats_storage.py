@@ -21,6 +21,8 @@ from tests.nats_server import NatsServer
 from .conftest import Connect
 from .nats_world import Proxy, until
 
+pytestmark = pytest.mark.slow
+
 STREAM = StreamSpec(
     name="kv",
     subjects=("kv.>",),

@@ -97,6 +97,7 @@ def items(draw: st.DrawFn) -> tuple[bytes, Event | None]:
     }[kind]
 
 
+@pytest.mark.slow
 @given(st.lists(items(), max_size=12), st.data())
 def test_any_chunking_gives_the_same_calls(sent: list[tuple[bytes, Event | None]], data: st.DataObject) -> None:
     stream = b"".join(part for part, _ in sent)

@@ -41,6 +41,7 @@ def home(tmp_path: Path) -> Iterator[Path]:
     end_all(tmp_path)
 
 
+@pytest.mark.slow
 async def test_two_processes_share_one_server_and_the_last_one_stops_it(home: Path) -> None:
     async with users(home, 2) as (one, other):
         first, second = await one.address(), await other.address()
@@ -53,6 +54,7 @@ async def test_two_processes_share_one_server_and_the_last_one_stops_it(home: Pa
         await until(lambda: not alive(first.server_pid) and not alive(first.guardian_pid), "server and guardian gone")
 
 
+@pytest.mark.slow
 async def test_nothing_is_left_when_all_users_are_killed(home: Path) -> None:
     async with users(home, 3) as processes:
         address = (await asyncio.gather(*(user.address() for user in processes)))[0]
@@ -71,6 +73,7 @@ async def test_nothing_is_left_when_users_and_guardian_are_killed(home: Path) ->
         await until(lambda: not alive(address.server_pid), "server gone with its guardian")
 
 
+@pytest.mark.slow
 async def test_goes_on_when_the_one_that_started_it_is_killed(home: Path) -> None:
     async with users(home, 2) as (starter, other):
         before = await starter.address()
@@ -136,6 +139,7 @@ async def test_a_port_taken_meanwhile_is_given_up(home: Path) -> None:
             assert await works(after)
 
 
+@pytest.mark.slow
 async def test_eight_processes_at_one_instant_get_one_server(home: Path) -> None:
     async with users(home, 8) as processes:
         addresses = await asyncio.gather(*(user.address() for user in processes))
@@ -143,6 +147,7 @@ async def test_eight_processes_at_one_instant_get_one_server(home: Path) -> None
         assert sorted(processes_in(home)) == sorted([addresses[0].server_pid, addresses[0].guardian_pid])
 
 
+@pytest.mark.slow
 async def test_a_user_that_comes_as_the_last_one_goes_gets_a_lasting_server(home: Path) -> None:
     """Comes at many instants round the one at which the guardian stops its server."""
 
@@ -158,6 +163,7 @@ async def test_a_user_that_comes_as_the_last_one_goes_gets_a_lasting_server(home
     await asyncio.gather(*(come(f"s{step}", GRACE_S - 0.1 + 0.08 * step) for step in range(6)))
 
 
+@pytest.mark.slow
 async def test_data_persists_between_sessions_of_one_name_and_not_between_names(home: Path) -> None:
     async with await acquire("first", home=home) as server:
         guardian = server.address.guardian_pid
@@ -230,6 +236,7 @@ async def test_the_users_lock_is_inherited_by_nobody(home: Path) -> None:
             await child.wait()
 
 
+@pytest.mark.slow
 async def test_a_forked_child_has_no_share(home: Path) -> None:
     async with users(home, 1) as (user,):
         address = await user.address()

@@ -103,6 +103,7 @@ async def test_a_server_that_never_listens_is_told_of_in_time(tmp_path: Path, mo
     await until(lambda: not processes_in(tmp_path), "nobody waits for it, so it goes")
 
 
+@pytest.mark.slow
 async def test_a_folder_that_lets_others_in_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "server" / "default"
     folder.mkdir(parents=True)

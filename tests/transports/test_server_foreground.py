@@ -134,6 +134,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
 async def test_it_goes_with_its_program(folder: Path, number: int) -> None:
     program = await asyncio.create_subprocess_exec(

@@ -42,6 +42,7 @@ async def selling(url: str, path: Path) -> AsyncGenerator[Process]:
         await process.wait()
 
 
+@pytest.mark.slow
 async def test_another_process_continues_after_a_kill(server: NatsServer, tmp_path: Path) -> None:
     done = tmp_path / "done"
     async with Node(server.url, name="buyer") as buyer:
@@ -58,6 +59,7 @@ async def test_another_process_continues_after_a_kill(server: NatsServer, tmp_pa
     assert done.read_text().splitlines() == ["boat: reserve", "boat: pay", "boat: pay", "boat: send"]
 
 
+@pytest.mark.slow
 async def test_a_caller_that_stays_reads_on_after_a_kill(server: NatsServer, tmp_path: Path) -> None:
     done = tmp_path / "done"
     async with (
@@ -72,6 +74,7 @@ async def test_a_caller_that_stays_reads_on_after_a_kill(server: NatsServer, tmp
     assert got == whole("buyer", "boat")
 
 
+@pytest.mark.slow
 async def test_a_member_of_a_realm_reads_on_after_a_stop(tmp_path: Path) -> None:
     world = World(tmp_path)
     world.start()
@@ -91,6 +94,7 @@ async def test_a_member_of_a_realm_reads_on_after_a_stop(tmp_path: Path) -> None
         world.stop()
 
 
+@pytest.mark.slow
 async def test_members_of_a_realm_share_turns(tmp_path: Path) -> None:
     world = World(tmp_path)
     world.start()

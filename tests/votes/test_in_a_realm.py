@@ -12,6 +12,8 @@ from agentbus.votes import Clerk, propose
 from tests.security.realms.world import World
 from tests.votes.city import CHARTER, KEYS, LOG, SIGNERS, Member, Undo, Use, cast, only_open, witnesses
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def world(tmp_path):

@@ -83,6 +83,7 @@ async def forge(node, entries):
     return store, files
 
 
+@pytest.mark.slow
 @simulated
 async def test_proposals_end_when_their_outcome_is_certain_or_at_their_deadline(sim):
     hall, members = await city(sim)
@@ -306,6 +307,7 @@ async def test_a_voter_waits_for_a_missing_attachment(sim):
     assert member.seen == [(0, 0), (1, 1), (2, 2)]
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_member_that_was_away_for_1000_decisions_catches_up(sim):
     hall = await sim.node("hall", agents=witnesses())

@@ -21,6 +21,8 @@ from tests.waiting import until
 
 from .dying import LARGE, kill_in_the_middle
 
+pytestmark = pytest.mark.slow
+
 BROKER = "broker"
 
 

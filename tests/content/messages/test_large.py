@@ -20,6 +20,8 @@ from agentbus.messaging._serialization import LargeMessage
 from tests.nats_server import NatsServer
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 LARGE = bytes(range(256)) * (3 * MIB // 256)
 """Three times what the broker takes."""

@@ -152,6 +152,7 @@ def test_copies_are_counted_by_store_and_one_node_of_a_store_asks() -> None:
     assert len(hall.stores(other)) == 3
 
 
+@pytest.mark.slow
 def test_copies_of_thousands_of_items_cost_little_while_nothing_changes() -> None:
     hall = Hall(4, fetch_s=0.01)
     for number in range(10):

@@ -7,6 +7,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.membership import Membership, local
@@ -14,6 +16,8 @@ from tests.nats_server import NatsServer
 from tests.security.realms.conftest import world, worlds
 from tests.security.realms.world import World
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["world", "worlds"]
 

@@ -54,6 +54,7 @@ def test_collection_removes_the_least_recently_used_first(tmp_path: Path) -> Non
     store.close()
 
 
+@pytest.mark.slow
 def test_full_store_removes_copies_and_then_refuses(tmp_path: Path) -> None:
     store = BlockStore(tmp_path, limit=16 * MIB)
     add(store, "pinned", count=8, size=MIB)

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ONE = """
 import sqlite3, sys, tempfile, time  # sqlite3: so that its import is not among the calls
 from pathlib import Path

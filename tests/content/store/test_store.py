@@ -173,6 +173,7 @@ def test_dropped_tree_can_not_be_finished(store: BlockStore, tmp_path: Path) -> 
     assert store.has([root, block(2)[0]]) == [False, False]
 
 
+@pytest.mark.slow
 def test_dropped_addition_leaves_nothing_behind(store: BlockStore, tmp_path: Path) -> None:
     tree = store.begin(Tree(realm=REALM))
     store.write(tree, *block(1))

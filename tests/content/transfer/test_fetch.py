@@ -56,6 +56,7 @@ async def test_fetch_counts_a_root_once_that_another_download_has_brought(url: s
         assert (tree.complete, tree.size) == (True, len(data) + len(block))
 
 
+@pytest.mark.slow
 async def test_fetch_of_what_nobody_has_says_so(url: str, tmp_path: Path) -> None:
     async with peer(url, "a", tmp_path) as holder, peer(url, "b", tmp_path) as asker:
         root = holder.add(b"secret")
@@ -64,6 +65,7 @@ async def test_fetch_of_what_nobody_has_says_so(url: str, tmp_path: Path) -> Non
             await asker.exchange.fetch(root, port=asker.port).done()
 
 
+@pytest.mark.slow
 async def test_fetch_by_many_nodes_takes_one_upload(url: str, tmp_path: Path) -> None:
     data = Random(1).randbytes(20 << 20)
     async with AsyncExitStack() as stack:
@@ -78,6 +80,7 @@ async def test_fetch_by_many_nodes_takes_one_upload(url: str, tmp_path: Path) ->
         assert sent.octets < 2 * len(data)
 
 
+@pytest.mark.slow
 async def test_fetch_goes_on_with_another_holder(url: str, tmp_path: Path) -> None:
     """Of three holders, one lies and one goes away in the middle."""
     data = Random(1).randbytes(30 << 20)
@@ -111,6 +114,7 @@ async def test_fetch_asks_holders_anew_after_a_lost_link(url: str, tmp_path: Pat
         assert asker.store.get(root) == b"one block"
 
 
+@pytest.mark.slow
 async def test_fetch_that_was_closed_goes_on_where_it_stopped(url: str, tmp_path: Path) -> None:
     data = Random(1).randbytes(60 << 20)
     async with peer(url, "a", tmp_path) as holder:

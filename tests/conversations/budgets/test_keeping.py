@@ -74,6 +74,7 @@ async def settled(sim: Simulation, speaker: Context) -> dict[str, int]:
     return {info.name: info.account.spent for info in found}
 
 
+@pytest.mark.slow
 def test_calls_of_several_nodes_use_a_kept_budget_up_exactly() -> None:
     async def scenario(sim: Simulation) -> None:
         owner, workers = Owner(Budget("trip", calls=20)), {f"w{number}": Worker() for number in range(4)}
@@ -88,6 +89,7 @@ def test_calls_of_several_nodes_use_a_kept_budget_up_exactly() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_without_its_keeper_a_budget_pays_for_nothing_until_the_keeper_is_back() -> None:
     async def scenario(sim: Simulation) -> None:
         owner, worker = Owner(Budget("trip", calls=5)), Worker()
@@ -115,6 +117,7 @@ def test_without_its_keeper_a_budget_pays_for_nothing_until_the_keeper_is_back()
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_kept_budget_is_used_up_exactly_though_its_keeper_crashes(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -143,6 +146,7 @@ def test_a_kept_budget_is_used_up_exactly_though_its_keeper_crashes(seed: int) -
     Simulation(seed).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_payment_that_its_owner_has_not_signed_pays_for_nothing() -> None:
     async def scenario(sim: Simulation) -> None:
         budgets = Budget("trip", calls=5), Budget("purse", calls=5), Budget("turns", calls=1, per="turn")

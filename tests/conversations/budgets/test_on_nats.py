@@ -73,6 +73,7 @@ async def test_who_may_charge_a_budget_in_a_realm_of_identities(tmp_path: Path) 
             await declare(two.ctx, team)
 
 
+@pytest.mark.slow
 async def test_the_middle_of_a_chain_pays_though_each_node_is_enrolled_for_itself_only(tmp_path: Path) -> None:
     async with realm(tmp_path) as world:
         guide = world.identity("guide", names=("guide",))

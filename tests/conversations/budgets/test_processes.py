@@ -17,6 +17,8 @@ from tests.nats_server import NatsServer
 
 from .world import Spender, spend
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:

@@ -90,6 +90,7 @@ async def test_scripted_server_breaks_off_where_nothing_was_streamed() -> None:
             await sent(server.url, head + body)
 
 
+@pytest.mark.slow
 async def test_scripted_server_runs_from_the_shell() -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable,

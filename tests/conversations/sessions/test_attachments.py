@@ -85,6 +85,7 @@ async def test_image_is_removed_when_its_question_is_refused_or_dropped():
         assert held(chat.ctx) == []
 
 
+@pytest.mark.slow
 async def test_image_that_is_gone_becomes_a_note():
     async with chatting(in_order()) as chat:
         await chat.ask("What is this?", attachments=[IMAGE])
@@ -171,6 +172,7 @@ async def test_process_that_continues_a_turn_has_the_image_of_its_question(by_ci
             assert await answer == ["True"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("viewer", [Viewer, LastingViewer])
 async def test_only_readers_may_attach_content_and_only_the_agent_reads_its_copy(viewer, tmp_path):
     world = World(tmp_path)

@@ -15,6 +15,8 @@ from agentbus.storage import Bucket
 from tests.cli.commands import Ended, agentbus
 from tests.nats_server import NatsServer
 
+pytestmark = pytest.mark.slow
+
 NAME = "anna\x1b[2J [red]\nfox 🦊"
 CALL = Call("1", "login", '{"word": "hunter2"}')
 SAID = (

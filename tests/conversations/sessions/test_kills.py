@@ -14,6 +14,8 @@ from agentbus.conversations.sessions._history_trimming import joined
 from agentbus.errors import AgentBusError
 from agentbus.testing import Simulation
 
+pytestmark = pytest.mark.slow
+
 NODES = ("a", "b", "c")
 
 

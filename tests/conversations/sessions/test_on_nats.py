@@ -32,6 +32,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     made.stop()
 
 
+@pytest.mark.slow
 async def test_enrolled_agents_have_sessions_of_any_size(world: World) -> None:
     one, two = Clerk(), Clerk()
     said = [Said("user", f"{number} " * 50) for number in range(300)]

@@ -82,6 +82,7 @@ def test_the_next_process_finds_what_was_said() -> None:
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_a_long_history_is_whole_and_quick() -> None:
     async def scenario(sim: Simulation) -> None:
         ctx = await clerk(sim, "a")

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from agentbus.conversations import Model
 from tests.security.realms.world import World
 
 from .world import Clerk, Lasting, Oracle, answer
+
+pytestmark = pytest.mark.slow
 
 
 async def test_members_of_a_realm_share_a_model(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ def nothing_is_left(home: Path) -> None:
     assert list((home / "tmp").iterdir()) == [], "its folder is gone"
 
 
+@pytest.mark.slow
 def test_learners_teach_one_another_though_one_is_killed(tmp_path: Path) -> None:
     code = "import sys; from agentbus.cli import main; sys.exit(main(sys.argv[1:]))"
     done = command(code, "demo", "learn", "--agents", "3", "--rounds", "20", "--pace", "20", "--json", home=tmp_path)
@@ -36,6 +37,7 @@ def test_learners_teach_one_another_though_one_is_killed(tmp_path: Path) -> None
     nothing_is_left(tmp_path)
 
 
+@pytest.mark.slow
 def test_interrupted_it_ends_all_learners(tmp_path: Path) -> None:
     report = tmp_path / "report.html"
     process = start(DEMO, "--agents", "3", "--rounds", "1000", "--report", str(report), home=tmp_path)

@@ -55,6 +55,7 @@ def sizes(monkeypatch):
     return found
 
 
+@pytest.mark.slow
 def test_frozen_arrays_do_not_travel_and_do_not_count_towards_the_limit(sizes):
     async def scenario(sim):
         peers = {name: Gossip(Tunes(), model(size=17_000_000), rounds=2) for name in "ab"}
@@ -88,6 +89,7 @@ def test_peer_with_other_frozen_arrays_fetches_them_once(sizes, monkeypatch):
     assert max(sizes) == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_frozen_array_that_one_peer_changes_is_trained_by_all(seed):
     async def scenario(sim):

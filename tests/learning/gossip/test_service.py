@@ -305,6 +305,7 @@ def test_learners_wait_while_the_broker_is_away() -> None:
     Simulation(seed=11).run(scenario)
 
 
+@pytest.mark.slow
 async def test_models_travel_that_are_larger_than_a_message_of_the_broker(url: str) -> None:
     first, second = (Gossip(Drawn(goal), [np.zeros(400_000)], rounds=3, graph=ring()) for goal in (1.0, 2.0))
     nodes = [Node(url, name=f"n{at}", agents=[Membership(local()), each]) for at, each in ((1, first), (2, second))]

@@ -218,6 +218,7 @@ def test_a_writer_that_hangs_is_replaced_and_does_no_harm_when_it_is_back(
     Simulation(5).run(scenario)
 
 
+@pytest.mark.slow
 def test_the_broker_dies_and_comes_back() -> None:
     async def scenario(sim: Simulation) -> None:
         await hosts(sim, "one", "two")
@@ -250,6 +251,7 @@ def test_a_thousand_at_once_from_one_account_with_money_for_half_of_them() -> No
     Simulation(7).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_payer_that_dies_has_its_money_back_when_it_is_there_again() -> None:
     async def scenario(sim: Simulation) -> None:
         await hosts(sim, "one", "two")
@@ -267,6 +269,7 @@ def test_a_payer_that_dies_has_its_money_back_when_it_is_there_again() -> None:
     Simulation(8).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_lossy_links_and_writers_that_die(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:

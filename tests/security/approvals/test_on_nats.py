@@ -57,6 +57,7 @@ def asking(client: Node, celsius: float) -> asyncio.Task[TargetReply]:
     return asyncio.create_task(request)
 
 
+@pytest.mark.slow
 async def test_a_person_says_yes_and_no(where: tuple[str, ...], tmp_path: Path) -> None:
     _, url, _, realm = where
     key = tmp_path / "anna.nk"
@@ -102,6 +103,7 @@ async def test_a_person_says_yes_and_no(where: tuple[str, ...], tmp_path: Path) 
         assert ANNA.reveal_seed() not in ended.out + ended.err
 
 
+@pytest.mark.slow
 async def test_a_yes_that_counts_at_one_of_two_nodes_of_one_name_is_no_failure(
     where: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -142,6 +144,7 @@ async def test_a_tools_arguments_are_shown_without_an_import(where: tuple[str, .
     assert '"arguments": {"item": "a boat"}' in table.out
 
 
+@pytest.mark.slow
 async def test_what_must_not_count_does_not(where: tuple[str, ...], tmp_path: Path) -> None:
     _, url, _, realm = where
     ANNA.save(tmp_path / "anna.nk")
@@ -167,6 +170,7 @@ async def test_what_must_not_count_does_not(where: tuple[str, ...], tmp_path: Pa
             call.cancel()
 
 
+@pytest.mark.slow
 async def test_a_person_is_shown_all_of_it_or_told_that_it_is_not(where: tuple[str, ...]) -> None:
     """A field of a newer schema is not passed over in silence; what is large is shown by its number."""
     _, url, _, realm = where
@@ -191,6 +195,7 @@ async def test_a_person_is_shown_all_of_it_or_told_that_it_is_not(where: tuple[s
         paying.cancel()
 
 
+@pytest.mark.slow
 async def test_an_enrolled_person(where: tuple[str, ...], tmp_path: Path) -> None:
     _, url, _, realm = where
     issuer = KeyPair.create()

@@ -6,6 +6,8 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
+
 from agentbus import Node
 from agentbus.errors import Busy
 from agentbus.limits import Limits, Rate
@@ -58,6 +60,7 @@ async def approve(*words: str) -> str:
     return done.out
 
 
+@pytest.mark.slow
 async def test_a_person_approves_with_the_identity_of_the_realm(world: World, tmp_path: Path) -> None:
     anna = tmp_path / "anna.id"
     world.credentials("anna", "approver", ("payments",)).save(anna)

@@ -21,6 +21,8 @@ from tests.transports.nats_world import until
 
 from .world import World
 
+pytestmark = pytest.mark.slow
+
 
 class Till(Agent):
     """Pays, when a person says so."""

@@ -20,6 +20,8 @@ from tests.transports.nats_world import until
 
 from .world import World
 
+pytestmark = pytest.mark.slow
+
 TYPE = "google.protobuf.StringValue"
 TYPES = ("--import", "google.protobuf.wrappers_pb2")
 

@@ -15,6 +15,8 @@ from tests.cli.commands import agentbus, end, line, running
 
 from .world import World
 
+pytestmark = pytest.mark.slow
+
 TYPES = ("--import", "google.protobuf.wrappers_pb2")
 ASK = (*TYPES, "speller", "google.protobuf.StringValue")
 

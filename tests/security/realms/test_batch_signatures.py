@@ -3,6 +3,7 @@
 import asyncio
 import time
 
+import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Node
@@ -14,6 +15,8 @@ from tests.cli.commands import agentbus
 from tests.waiting import until
 
 from .test_dead_letters import Shop
+
+pytestmark = pytest.mark.slow
 
 ORDERS = 40
 

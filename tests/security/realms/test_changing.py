@@ -77,6 +77,7 @@ async def writes(world: World, bucket: str, key: str, **identity: Any) -> bool:
         return True
 
 
+@pytest.mark.slow
 async def test_a_bucket_is_there_as_soon_as_it_was_added_and_its_data_stays_when_it_is_withdrawn(world: World) -> None:
     async with world.enroller() as enroller:
         layout = world.realm.state.layout
@@ -106,6 +107,7 @@ async def test_a_bucket_is_there_as_soon_as_it_was_added_and_its_data_stays_when
                 await boss.transport.stream_state("KV_plant_plans")  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 async def test_no_newcomer_gets_the_name_of_a_ledger_that_was_added_while_the_enroller_runs(world: World) -> None:
     async with world.enroller():
         await joined(world, "early", ("shop",))
@@ -126,6 +128,7 @@ async def started(world: World, worker: Worker, stack: AsyncExitStack) -> Node:
             continue  # an attempt takes seconds
 
 
+@pytest.mark.slow
 async def test_one_server_becomes_three_with_all_its_data(worlds: Worlds) -> None:
     world = worlds(buckets={"plans": ("{agent}.>",)})
     first = Worker()
@@ -252,6 +255,7 @@ async def test_the_command_says_what_it_does_not_understand(world: World) -> Non
         assert why in done.err
 
 
+@pytest.mark.slow
 async def test_what_could_not_be_deleted_is_still_there_for_the_next_try(world: World) -> None:
     words = ("realm", "change", str(world.realm.folder), "--remove-bucket", "checkpoints", "--delete-data")
     world.stop()
@@ -263,6 +267,7 @@ async def test_what_could_not_be_deleted_is_still_there_for_the_next_try(world: 
     assert "checkpoints" not in RealmFolder(world.realm.folder).state.layout.buckets
 
 
+@pytest.mark.slow
 async def test_the_command_tells_the_servers(world: World) -> None:
     async with world.enroller():
         done = await agentbus("realm", "change", str(world.realm.folder), "--job", "mill", "--room", "checkpoints=1GiB")
@@ -285,6 +290,7 @@ async def until_made(world: World, stream: str) -> None:
                 return
 
 
+@pytest.mark.slow
 async def test_a_cluster_has_room_for_a_copy_on_each_of_its_servers(worlds: Worlds) -> None:
     """Six jobs reserve more than one server has, as each copy counts."""
     world = worlds(servers=3, jobs=tuple(f"job-{number}" for number in range(6)))

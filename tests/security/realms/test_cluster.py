@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
@@ -11,6 +12,8 @@ from agentbus.security._enrolment_renewal import renewed
 from tests.transports.nats_world import until
 
 from .world import Worker, Worlds
+
+pytestmark = pytest.mark.slow
 
 
 async def test_durable_work_survives_a_server_and_a_renewal(worlds: Worlds) -> None:

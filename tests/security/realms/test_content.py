@@ -46,6 +46,7 @@ async def refused(*nodes: Node, cid: str) -> None:
     assert all("any more" not in str(each) for each in found), "a holder has told that it has it"
 
 
+@pytest.mark.slow
 async def test_content_is_given_to_its_readers_alone(member: Members) -> None:
     async with (
         member("owner") as owner,
@@ -59,6 +60,7 @@ async def test_content_is_given_to_its_readers_alone(member: Members) -> None:
         await refused(bert, named_like_a_role, cid=cid)
 
 
+@pytest.mark.slow
 async def test_an_agent_named_like_a_role_is_no_role(member: Members) -> None:
     async with member("owner") as owner, member("operator") as agent, member("desk", "operator", ()) as admin:
         cid = await owner.content.put(DATA, readers="operator")
@@ -66,6 +68,7 @@ async def test_an_agent_named_like_a_role_is_no_role(member: Members) -> None:
         await refused(admin, cid=cid)
 
 
+@pytest.mark.slow
 async def test_a_fetched_copy_keeps_its_readers(member: Members) -> None:
     async with member("anna") as anna, member("bert") as bert, member("carl") as carl:
         async with member("owner") as owner:
@@ -141,6 +144,7 @@ async def get(cid: str, path: Path, identity: Path) -> tuple[int, str]:
     return process.returncode or 0, said.decode()
 
 
+@pytest.mark.slow
 async def test_a_member_of_a_group_needs_its_identity_alone_to_read(world: World, tmp_path: Path) -> None:
     held = {name: world.credentials(name) for name in ("boss", "anna", "bert", "eve")}
     for name in ("bert", "eve"):

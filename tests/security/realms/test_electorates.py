@@ -69,6 +69,7 @@ def voters(identity: Identity) -> set[str]:
     return {seat.node for seat in epoch.seats if seat.votes} if epoch else set()
 
 
+@pytest.mark.slow
 async def test_a_member_knows_who_votes_whoever_comes_and_goes(world: World) -> None:
     first = world.identity("first")
     assert voters(first) == set()
@@ -110,6 +111,7 @@ async def test_a_member_has_the_newest_after_a_renewal_and_a_lost_link(world: Wo
         await until(lambda: "by-hand" in voters(member), "over the link after that")
 
 
+@pytest.mark.slow
 async def test_a_probation_ends_on_all_members_alike(worlds: Worlds) -> None:
     world = worlds(admission=AdmissionConfig(probation_s=5.0))
     members = [world.identity(name) for name in ("a", "b")]
@@ -123,6 +125,7 @@ async def test_a_probation_ends_on_all_members_alike(worlds: Worlds) -> None:
         assert members[0].electorate.signed == members[1].electorate.signed
 
 
+@pytest.mark.slow
 async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_same_set(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +152,7 @@ async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_sa
         assert member.electorate.forks == []
 
 
+@pytest.mark.slow
 async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World) -> None:
     """As a process of its own, killed with SIGKILL while it issues."""
     member = world.identity("member")
@@ -178,6 +182,7 @@ async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World
     assert member.electorate.forks == []
 
 
+@pytest.mark.slow
 async def test_older_books_go_on_from_the_realms_set_and_fork_nothing(world: World) -> None:
     member, backup = world.identity("member"), world.realm.folder / "backup"
     async with Node(identity=member):
@@ -195,6 +200,7 @@ async def test_older_books_go_on_from_the_realms_set_and_fork_nothing(world: Wor
     assert member.electorate.forks == []
 
 
+@pytest.mark.slow
 async def test_of_two_enrollers_one_issues_sets(world: World) -> None:
     member, copy = world.identity("member"), world.realm.folder / "copy"
     async with Node(identity=member), world.enroller() as first:
@@ -214,6 +220,7 @@ async def test_of_two_enrollers_one_issues_sets(world: World) -> None:
     assert member.electorate.forks == []
 
 
+@pytest.mark.slow
 async def test_what_is_no_set_in_its_place_stops_nothing(world: World) -> None:
     """Only the enroller may write there; an enroller used to end for good at what it found instead of a set."""
     member = world.identity("member")
@@ -231,6 +238,7 @@ async def test_what_is_no_set_in_its_place_stops_nothing(world: World) -> None:
     assert member.electorate.forks == []
 
 
+@pytest.mark.slow
 async def test_a_fork_is_kept_as_evidence_and_told(world: World, caplog: pytest.LogCaptureFixture) -> None:
     member = world.identity("member")
     async with Node(identity=member):
@@ -268,6 +276,7 @@ async def test_nobody_else_signs_a_set(world: World, by: str) -> None:
         assert voters(member) == {"member"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [True, False], ids=["and the former", "and not the former"])
 async def test_another_key_of_the_enroller_goes_on_with_the_sets(world: World, keep: bool) -> None:
     member = world.identity("member")
@@ -342,6 +351,7 @@ class Everybody:
         return True
 
 
+@pytest.mark.slow
 async def test_of_a_crowd_beyond_its_sponsors_quota_no_vote_counts(worlds: Worlds) -> None:
     """Four identities for each honest one, enrolled over the bus by one member that has used up its quota, all vote to
     convict an honest node's agent. By the realm's voter sets none of their votes counts; by names they convict."""

@@ -27,6 +27,8 @@ from tests.transports.nats_world import until
 from .test_electorates import by_key, come, voters, vouched
 from .world import World, Worlds
 
+pytestmark = pytest.mark.slow
+
 
 async def test_an_enroller_knows_its_own_set_that_a_server_stored_late(
     world: World, monkeypatch: pytest.MonkeyPatch

@@ -16,6 +16,8 @@ from tests.waiting import until
 
 from .world import World
 
+pytestmark = pytest.mark.slow
+
 SUBJECT = "plant.log.google-protobuf-Int64Value"
 ROOM = 64 << 10
 EPOCHS = 300

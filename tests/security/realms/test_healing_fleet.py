@@ -6,6 +6,8 @@ import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 
+import pytest
+
 from agentbus import Agent, Node
 from agentbus.detection import Detection, quorum_of
 from agentbus.faults import LYING
@@ -21,6 +23,8 @@ from tests.sharding.world import Chain, batches, plain_loop
 from tests.transports.nats_world import until
 
 from .world import Worlds
+
+pytestmark = pytest.mark.slow
 
 JOB = ShardJob(name="chain", shards=4)
 LIAR = "bob"

@@ -14,6 +14,8 @@ from tests.waiting import until
 
 from .world import World
 
+pytestmark = pytest.mark.slow
+
 LARGE = bytes(range(256)) * 12_000
 
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, rpc
 from tests.cli.commands import agentbus
 
 from .world import World
+
+pytestmark = pytest.mark.slow
 
 
 class Greeter(Agent):

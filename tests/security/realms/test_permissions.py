@@ -54,6 +54,7 @@ def covers(pattern: str, other: str) -> bool:
     return len(tokens) == len(wanted)
 
 
+@pytest.mark.slow
 @given(layouts())
 def test_every_pattern_is_one_and_none_opens_the_whole_api(layout: Layout) -> None:
     allowed = permissions(layout)
@@ -83,6 +84,7 @@ def test_nobody_publishes_where_the_broker_answers_or_listens_in_anothers(
         assert may(each.subscribe, f"{realm}.in.{node}.{token}") == (node == "hall")
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(layouts())
 def test_only_operator_and_enroller_change_streams(layout: Layout) -> None:

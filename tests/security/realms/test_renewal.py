@@ -71,6 +71,7 @@ async def joined(world: World, node: str, names: tuple[str, ...], **options: int
         return await join(asking, joiner, pair, wanted, secret, time.time(), **options)
 
 
+@pytest.mark.slow
 async def test_it_is_renewed_again_and_again_and_nothing_is_lost_or_comes_twice(world: World, tmp_path: Path) -> None:
     worker = Worker()
     async with world.enroller(valid_s=12), world.node("source") as source:
@@ -97,6 +98,7 @@ async def test_it_is_renewed_again_and_again_and_nothing_is_lost_or_comes_twice(
         assert held.enrolled.expires_s > first.enrolled.expires_s
 
 
+@pytest.mark.slow
 async def test_requests_under_way_are_answered_across_a_renewal(world: World) -> None:
     worker = Worker()
     identity = world.identity("work", names=("worker",))
@@ -120,6 +122,7 @@ def _again(identity: Identity) -> Wanted:
     return Wanted(key=held.key, node=held.node, role=held.role, names=held.names)
 
 
+@pytest.mark.slow
 async def test_what_ends_without_an_enroller_is_told_and_not_silent(world: World) -> None:
     identity = Identity(world.credentials("alone", valid_s=4), renewal=SHORT)
     async with Node(identity=identity) as node:
@@ -132,6 +135,7 @@ async def test_what_ends_without_an_enroller_is_told_and_not_silent(world: World
     assert node.transport.statistics().errors["unauthorized"] >= 1  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 async def test_durable_work_waits_for_who_has_expired_and_could_not_be_renewed(world: World, tmp_path: Path) -> None:
     """No enroller is there: each way to speak is a typed error with its remedy, it is logged, and no work is lost."""
     worker = Worker()
@@ -168,6 +172,7 @@ async def test_durable_work_waits_for_who_has_expired_and_could_not_be_renewed(w
     assert any("has expired, and no enroller has renewed it yet" in str(entry) for entry in logs)
 
 
+@pytest.mark.slow
 async def test_who_has_expired_while_no_enroller_was_there_comes_back(world: World, tmp_path: Path) -> None:
     world.credentials("work", names=("worker",), valid_s=4).save(tmp_path / "id")
     identity = Identity.load(tmp_path / "id", renewal=SHORT)
@@ -248,6 +253,7 @@ def test_its_end_is_not_slept_over(monkeypatch: pytest.MonkeyPatch) -> None:
     assert enrolled.expires_s <= asked[0] < enrolled.expires_s + 2
 
 
+@pytest.mark.slow
 async def test_who_is_enrolled_again_by_hand_goes_on(world: World, tmp_path: Path) -> None:
     world.credentials("back", valid_s=4).save(tmp_path / "id")
     identity = Identity.load(tmp_path / "id", renewal=SHORT)
@@ -258,6 +264,7 @@ async def test_who_is_enrolled_again_by_hand_goes_on(world: World, tmp_path: Pat
         await until(lambda: node.transport.connected, "back")
 
 
+@pytest.mark.slow
 async def test_who_is_enrolled_again_under_another_key_speaks_by_it(world: World, tmp_path: Path) -> None:
     """What connects anew signs anew, too."""
     world.credentials("back", names=("worker",), valid_s=4).save(tmp_path / "id")
@@ -326,6 +333,7 @@ async def test_another_key_of_a_role_is_taken_with_the_next_renewal(world: World
         await until(lambda: raises(node, Unauthorized), "typed")
 
 
+@pytest.mark.slow
 async def test_an_enroller_that_is_away_is_asked_again(world: World) -> None:
     async with world.enroller():
         held = await joined(world, "waits", ("waiter",), valid_s=20)

@@ -75,6 +75,7 @@ async def test_an_enroller_gives_nothing_to_who_is_revoked(world: World) -> None
                 await renewed(node, bad.credentials, time.time())
 
 
+@pytest.mark.slow
 async def test_a_renewal_after_a_revocation_is_told_as_what_it_is(world: World) -> None:
     async with world.enroller():
         bad = Identity(world.credentials("bad", valid_s=10), renewal=RenewalConfig(at=0.12, jitter=0.02, retry_s=0.2))

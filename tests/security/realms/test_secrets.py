@@ -83,6 +83,7 @@ async def test_nothing_shows_in_logs_errors_and_what_is_printed(world: World, tm
         copy.deepcopy(held)
 
 
+@pytest.mark.slow
 async def test_nothing_shows_in_what_commands_print_nor_in_ps(tmp_path: Path) -> None:
     data = tmp_path / "data"
     words = ("server", "--secure", "--port", "0", "--data", str(data), "--json")
@@ -158,6 +159,7 @@ async def test_a_damaged_file_is_refused_and_not_quoted(world: World, tmp_path: 
     assert caught.value.__cause__ is None
 
 
+@pytest.mark.slow
 def test_importing_agentbus_needs_no_security_extra() -> None:
     code = (
         "import sys; sys.modules['cryptography'] = sys.modules['nacl'] = sys.modules['nkeys'] = None\n"

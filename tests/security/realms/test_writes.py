@@ -72,6 +72,7 @@ def test_a_job_that_the_realm_has_not_got_is_nobodys(worlds: Worlds) -> None:
         worlds(jobs=("chain",)).identity("hall", jobs=("chian",))
 
 
+@pytest.mark.slow
 async def test_two_nodes_do_a_job_and_a_third_can_not_touch_it(worlds: Worlds) -> None:
     world = worlds(jobs=(JOB.name,))
     inputs = batches(120)

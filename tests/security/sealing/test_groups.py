@@ -99,6 +99,7 @@ def test_keys_are_not_shown() -> None:
 # -- a member's side ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_epochs_only_grow_and_old_ones_end() -> None:
     ring = KeyRing("team", SMALL)
     assert (ring.current, ring.next_deadline()) == (None, None)
