@@ -139,6 +139,7 @@ async def test_a_descriptor_set_is_enough(server: NatsServer, realm: str, tmp_pa
     assert 'examples.climate.v1.Reading" has no field named "rom"' in ended.err
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize(
     ("words", "status", "told"),

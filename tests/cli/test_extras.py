@@ -12,6 +12,7 @@ WITHOUT = "import sys; sys.modules[{!r}] = None; from agentbus.cli import main; 
 URL = ("--url", "memory://")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("package", "words", "extra"),
     [

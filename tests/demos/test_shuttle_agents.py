@@ -48,6 +48,7 @@ def test_a_score_does_not_depend_on_how_many_detectors_there_are(detectors: int)
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_nor_on_a_network_that_loses_messages_nor_on_crashes(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:

@@ -250,6 +250,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
     running.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("feature", FEATURES)
 async def test_a_feature_needs_its_permissions_and_no_others(feature: str, server: NatsServer) -> None:
     user = f"feature-{list(FEATURES).index(feature)}"

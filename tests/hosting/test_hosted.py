@@ -203,6 +203,7 @@ async def test_attachments_are_passed_on_and_stored_outside_the_session(world, f
     assert [len(each.images) for each in await world.stored()] == [1, 0, 0, 0]
 
 
+@pytest.mark.slow
 @every_framework
 @pytest.mark.parametrize("way", ["bus", "direct", "thread"])
 async def test_a_tool_waits_for_its_approval(world, framework, way):

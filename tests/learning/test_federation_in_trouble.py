@@ -232,6 +232,7 @@ class Marks(Adds):
         return Update(weights)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "privacy"), [*((seed, None) for seed in range(6)), (6, masks(3)), (8, masks(3))])
 def test_each_round_counts_once_whoever_is_killed_or_cut_off(seed, privacy):
     learners, rounds = "abcd", 25

@@ -237,6 +237,7 @@ def test_arrays_in_another_order_are_matched_by_name():
     assert "another order" in done.details["b"]
 
 
+@pytest.mark.slow
 @each_option
 @pytest.mark.parametrize("thaws_in", [0, 2])
 def test_learner_of_the_last_version_takes_part_with_whole_models(options, thaws_in):

@@ -60,6 +60,7 @@ def test_sampled_run_of_broken_learners_only_is_an_error():
     assert simulate({name: Adds(1, "raise") for name in "abcd"}, work) < 5.0
 
 
+@pytest.mark.slow
 @each_option
 def test_sleeping_learner_delays_one_round_and_returns_when_it_wakes(options):
     async def work(sim, node):
@@ -81,6 +82,7 @@ def test_sleeping_learner_delays_one_round_and_returns_when_it_wakes(options):
     assert "d" in counted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"enough": 3}, {"privacy": masks(2)}], ids=["open", "enough", "masks"])
 @pytest.mark.parametrize("at_s", [0.0, 0.005, 0.015, 0.025, 0.045])
 def test_short_broker_restart_costs_at_most_two_rounds(options, at_s):

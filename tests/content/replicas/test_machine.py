@@ -172,6 +172,7 @@ def test_copies_of_thousands_of_items_cost_little_while_nothing_changes() -> Non
     assert hall.fetched == 6_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_copies_survive_any_order_of_deaths_and_returns(seed: int) -> None:
     rng = Random(seed)

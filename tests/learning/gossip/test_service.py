@@ -70,6 +70,7 @@ def test_a_slow_learner_holds_up_nobody_for_long() -> None:
     Simulation(seed=3).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_every_run_ends_whoever_is_killed(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:
