@@ -34,6 +34,8 @@ class JetStreamTransport(Protocol):
     @property
     def connected(self) -> bool: ...
     @property
+    def congested(self) -> bool: ...
+    @property
     def inbox(self) -> str:
         """The prefix of this connection's private subjects."""
         ...
@@ -55,6 +57,10 @@ class JetStreamTransport(Protocol):
 
     def ask(self, questions: Sequence[Question]) -> None:
         """Send either all of the requests or none of them. Raises the errors of `send`."""
+        ...
+
+    def expect_denial(self, subject: str, reply: str) -> None:
+        """If the broker denies the next request to `subject`, answer that request with a `Denial`."""
         ...
 
     def settle(self, subject: str, word: bytes) -> bool:
@@ -116,9 +122,24 @@ class ApiInbox:
         """The number of pending requests."""
         return len(self._waiting)
 
-    async def ask(self, subject: str, body: bytes, headers: Headers | None, until: float) -> ApiReply:
-        """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`."""
-        token = self._fresh()
+    async def ask(
+        self,
+        subject: str,
+        body: bytes,
+        headers: Headers | None,
+        until: float,
+        token: str = "",
+        *,
+        optional: bool = False,
+    ) -> ApiReply:
+        """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`.
+
+        The attempts of one call can share a `token` from `new_token`. With `optional`, a denial is reported even if the
+        connection is not limited to a role.
+        """
+        token = token or self.new_token()
+        if optional:
+            self._wire.expect_denial(subject, self._prefix + token)
         self._wire.send(subject, body, self._prefix + token, headers)
         try:
             return await self._waited(token, until)
@@ -127,14 +148,15 @@ class ApiInbox:
 
     async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float) -> ApiReply:
         """Like `ask`, but with headers that are already encoded."""
-        token = self._fresh()
+        token = self.new_token()
         self._wire.ask(((subject, body, self._prefix + token, block),))
         try:
             return await self._waited(token, until)
         finally:
             self._waiting.pop(token, None)
 
-    def _fresh(self) -> str:
+    def new_token(self) -> str:
+        """Return the last token of a new reply subject. Raises `StorageFailed` if too many requests are pending."""
         if len(self._waiting) >= MOST:
             raise StorageFailed(f"{MOST} messages are already waiting to be stored. Store fewer at once.")
         self._next += 1
