@@ -35,6 +35,7 @@ def federated(learners, start, rounds, **plan):
     return Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [
@@ -59,6 +60,7 @@ def test_classifiers_learn_labels_that_only_others_have(model):
     assert trained.score(x, y) > 0.95
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [SGDRegressor(random_state=1), MLPRegressor(hidden_layer_sizes=(8,), learning_rate_init=0.02, random_state=1)],
@@ -87,6 +89,7 @@ def test_one_learner_alone_learns_as_the_model_does(model, kind):
         assert np.allclose(one, two, rtol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [np.float32, csr_array])
 @pytest.mark.parametrize("labels", [[0, 1], [0, 1, 2]])
 @pytest.mark.parametrize(
@@ -147,6 +150,7 @@ def test_what_does_not_fit_is_refused(wrong, said):
         wrong()
 
 
+@pytest.mark.slow
 def test_neither_library_is_imported():
     program = "import sys, agentbus.learning.adapters as _; sys.exit(bool({'sklearn', 'torch'} & set(sys.modules)))"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

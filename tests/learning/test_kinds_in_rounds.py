@@ -158,6 +158,7 @@ class Adapts(Owns):
         return {"up": weights[2][0]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [20_000, 400_000])
 @pytest.mark.parametrize(("seed", "limit"), [(0, 2.2), (1, 2.7)], ids=["equal start", "other start"])
 async def test_first_round_of_a_call_moves_less_than_three_times_the_trained_bytes(size, seed, limit):
@@ -236,6 +237,7 @@ def test_arrays_in_another_order_are_matched_by_name():
     assert "another order" in done.details["b"]
 
 
+@pytest.mark.slow
 @each_option
 @pytest.mark.parametrize("thaws_in", [0, 2])
 def test_learner_of_the_last_version_takes_part_with_whole_models(options, thaws_in):

@@ -70,6 +70,7 @@ def test_a_slow_learner_holds_up_nobody_for_long() -> None:
     Simulation(seed=3).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_every_run_ends_whoever_is_killed(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -305,6 +306,7 @@ def test_learners_wait_while_the_broker_is_away() -> None:
     Simulation(seed=11).run(scenario)
 
 
+@pytest.mark.slow
 async def test_models_travel_that_are_larger_than_a_message_of_the_broker(url: str) -> None:
     first, second = (Gossip(Drawn(goal), [np.zeros(400_000)], rounds=3, graph=ring()) for goal in (1.0, 2.0))
     nodes = [Node(url, name=f"n{at}", agents=[Membership(local()), each]) for at, each in ((1, first), (2, second))]
