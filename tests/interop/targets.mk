@@ -20,15 +20,16 @@ WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
 WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(VENV)/probe.wasm 2>/dev/null
 
 # Each test target belongs to one of three groups, which tell .ci/run what may run at the same time.
-# These targets mostly wait. They run while `interop-install` is still working, so they may need only .venv.
-INTEROP_WAITING := sites workers
+# These targets mostly wait. They run while `interop-install` is still working, so they may need only .venv and
+# `network-tools`.
+INTEROP_WAITING := sites partitions workers
 # These targets use one CPU core each, so two of them run at a time. The longest come first.
 INTEROP_ONE_CORE := llama clients torch gateways hub traffic prometheus wasi
 # These targets use all cores, so they run alone.
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
-.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install wasi-compiler chromium $(INTEROP_TARGETS)
+.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install wasi-compiler chromium network-tools $(INTEROP_TARGETS)
 
 ##@ Tests with large packages or other programs
 
@@ -40,6 +41,9 @@ interop-install: $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS)) wasi-compiler chro
 
 sites: $(READY)  ## a hub and its sites across outages of the uplink
 	$(BIN)/python -m pytest $(wildcard tests/interop/check_site*.py) $(ARGS)
+
+partitions: $(READY) network-tools  ## one fault of bench.partitions, in network namespaces (needs root)
+	$(BIN)/python -m pytest tests/interop/check_partitions.py $(ARGS)
 
 workers: $(READY)  ## worker processes with a gateway, the dashboard and one identity
 	$(BIN)/python -m pytest tests/interop/check_workers.py $(ARGS)
@@ -78,6 +82,11 @@ python314: $(NEWEST)/.ready  ## the tests of the core on Python 3.14 (needs micr
 wasi-compiler: | $(READY)
 	@$(WASI_WORKS) || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -y -qq --no-install-recommends $(WASI_PACKAGES); } || \
 	    { echo "clang cannot build for WASI. On Debian, run: apt-get install $(WASI_PACKAGES)"; exit 1; }
+
+network-tools:
+	@command -v ip >/dev/null && command -v nft >/dev/null || \
+	    { [ "$$(id -u)" = 0 ] && apt-get update -qq && apt-get install -y -qq --no-install-recommends iproute2 nftables; } || \
+	    { echo "The partition test needs root, iproute2 and nftables. On Debian, run as root: make partitions"; exit 1; }
 
 chromium:
 	@command -v chromium >/dev/null || { [ "$$(id -u)" = 0 ] && apt-get update -qq && apt-get install -y -qq chromium; } || \

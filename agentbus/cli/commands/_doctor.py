@@ -32,7 +32,8 @@ from agentbus.messaging._realm_event_history import history_spec
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
-from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
+from agentbus.transports.nats._jetstream import STREAM_MISSING
+from agentbus.transports.nats._stream_configuration import needed_changes
 
 from .._broker_connection import linked, own_name
 from .._common_options import add_link, seconds

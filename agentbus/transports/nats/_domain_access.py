@@ -17,9 +17,10 @@ from typing import Any, Self
 from ..._subjects import check_name
 from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
 from .._interface import Headers
-from ._jetstream import STREAM_MISSING, ApiError, JetStream, state_of
+from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._reconnect import ConnectionSupervisor
 from ._restore_detection import RestoreDetector
+from ._stream_configuration import state_of
 from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
 

@@ -17,10 +17,12 @@ from typing import Any
 from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
-from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
-from .._stream_specs import DetailedPosition, StreamSource, WriteRefused, is_default
+from .._interface import Headers, Position, StreamSpec, StreamState
+from .._stream_specs import DetailedPosition, WriteRefused, is_default
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
+from ._stream_configuration import configuration_of, needed_changes, spec_of, state_of
+from ._stream_configuration import nanoseconds as nanoseconds  # noqa: PLC0414 - a release has exported it from here
 
 FIRST_TRY_S = 1.0
 """The timeout of the first attempt in seconds. It doubles after each timeout, up to `LONGEST_TRY_S`."""
@@ -59,9 +61,6 @@ _NO_SERVER = (
     "no server answers. Start most of the cluster's servers, enable jetstream on the server, "
     "or create the stream with ensure_stream"
 )
-
-_REVISION = "agentbus-revision"
-"""The key of `StreamSpec.revision` in a stream's metadata."""
 
 
 class ApiError(WriteRefused):
@@ -168,7 +167,7 @@ class JetStream:
         found = await self._create(spec, deadline)
         if found is None:
             return
-        if kept := spec.kept(_spec_of(found)):
+        if kept := spec.kept(spec_of(found)):
             remedy = "pass shrink=True to allow the loss of messages or replicas"
             self.wire.note("stream", f"stream {spec.name!r} keeps {'; '.join(kept)}: {remedy}")
 
@@ -187,11 +186,7 @@ class JetStream:
         """
         time = asyncio.get_running_loop().time
         what = f"stream {spec.name!r} could not be opened"
-        wanted = {"name": spec.name, "subjects": list(spec.subjects), **_fixed(), **_settings(spec)}
-        if spec.first_sequence:
-            wanted["first_seq"] = spec.first_sequence
-        if spec.mirror is not None:
-            wanted["mirror"] = _source(spec.mirror)
+        wanted = configuration_of(spec)
         replicas, flexible, shortage = spec.limits.replicas, is_default(spec.limits.replicas), ""
         formed_s: float | None = None
         while True:
@@ -209,7 +204,7 @@ class JetStream:
             if refusal.number in (STREAM_DIFFERS, _TOO_FEW_SERVERS, *_NO_ROOM):
                 api = self.api_if_permitted if flexible and replicas > 1 else self.api
                 try:
-                    found = await _configuration(api(f"STREAM.INFO.{spec.name}", {}, what, deadline))
+                    found = await _found(api(f"STREAM.INFO.{spec.name}", {}, what, deadline))
                 except Unauthorized:
                     if api == self.api:
                         raise
@@ -356,7 +351,7 @@ class JetStream:
         return QUICK_TRY_S if cheap else LONGEST_TRY_S
 
 
-async def _configuration(info: Awaitable[dict[str, Any]]) -> dict[str, Any] | None:
+async def _found(info: Awaitable[dict[str, Any]]) -> dict[str, Any] | None:
     """Return the configuration from a ``STREAM.INFO`` call, or None if the stream does not exist."""
     try:
         return (await info)["config"]
@@ -397,113 +392,3 @@ def _judged(answer: ApiReply, what: str, final: tuple[int, ...]) -> tuple[dict[s
     remedy = f": {_REMEDIES[number]}" if number in _REMEDIES else ""
     kind = FullError if number == _STREAM_FULL else ApiError
     raise kind(f"{what}: {text}{remedy}", number, text, str(reply.get("stream", "")))
-
-
-def nanoseconds(seconds: float) -> int:
-    """Convert seconds to JetStream's unit of time."""
-    return round(seconds * 1_000_000_000)
-
-
-def state_of(found: dict[str, Any]) -> StreamState:
-    """Convert the reply to ``STREAM.INFO``."""
-    state = found["state"]
-    return StreamState(
-        messages=state["messages"],
-        size=state["bytes"],
-        first=state["first_seq"],
-        last=state["last_seq"],
-        limits=_spec_of(found["config"]).limits,
-    )
-
-
-def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings that must change so that the stream configuration `found` satisfies `spec`."""
-    settings = _settings(spec.beside(_spec_of(found)))
-    del settings["allow_direct"]  # other clients may use direct reads; agentbus does not
-    for key in ("allow_msg_ttl", "allow_atomic", "allow_batched", "allow_rollup_hdrs", "discard"):
-        if settings[key] in (False, "old"):
-            del settings[key]  # an existing stream keeps its permissions and its discard policy
-    if "metadata" in settings:  # the server adds its own metadata
-        kept = (
-            {} if spec.exact else {key: value for key, value in found.get("metadata", {}).items() if key != _REVISION}
-        )
-        settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"], **kept}
-    if spec.exact and (spec.sources or found.get("sources")):
-        settings.setdefault("sources", [])
-    elif found.get("sources"):
-        settings.pop("sources", None)
-    if not spec.subjects or (not found.get("subjects") and found.get("sources")):
-        # A stream that copies from an outbox must not capture the outbox's subjects.
-        settings.pop("allow_batched", None)
-        if spec.exact and spec.sources and found.get("subjects"):
-            settings["subjects"] = []
-        return {key: value for key, value in settings.items() if found.get(key, False) != value}
-    # The server gives a stream without subjects its name as a subject.
-    present: list[str] = [
-        subject for subject in found.get("subjects", []) if subject != spec.name or not spec.first_sequence
-    ]
-    missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in present)]
-    settings["subjects"] = present + missing
-    return {key: value for key, value in settings.items() if found.get(key, False) != value}
-
-
-def _fixed() -> dict[str, Any]:
-    return {"retention": "limits", "storage": "file"}
-
-
-def _source(source: StreamSource) -> dict[str, Any]:
-    described: dict[str, Any] = {"name": source.name}
-    if source.rename:
-        described["subject_transforms"] = [{"src": source.filter, "dest": source.rename}]
-    elif source.filter:
-        described["filter_subject"] = source.filter
-    if source.domain:
-        described["external"] = {"api": f"$JS.{source.domain}.API", "deliver": source.deliver}
-    return described
-
-
-def _settings(spec: StreamSpec) -> dict[str, Any]:
-    metadata = {**spec.metadata, **({_REVISION: str(spec.revision)} if spec.revision else {})}
-    return {
-        **_limits(spec.limits),
-        "discard": "new" if spec.refuse_when_full else "old",
-        "max_msgs_per_subject": spec.per_subject,
-        "allow_atomic": spec.batches,
-        "allow_batched": spec.bursts,
-        "allow_msg_ttl": spec.message_ttl,
-        "allow_rollup_hdrs": spec.per_subject > 0,
-        "allow_direct": False,  # any replica may answer a direct read, even a stale one
-        **({"metadata": metadata} if metadata else {}),
-        **({"sources": [_source(source) for source in spec.sources]} if spec.sources else {}),
-        **({"subject_transform": {"src": spec.rename[0], "dest": spec.rename[1]}} if spec.rename else {}),
-    }
-
-
-def _spec_of(found: dict[str, Any]) -> StreamSpec:
-    """Convert a stream's JetStream configuration to a spec."""
-    limits = StreamLimits(
-        max_bytes=found.get("max_bytes", -1),
-        max_age_s=found.get("max_age", 0) / 1_000_000_000,
-        max_messages=found.get("max_msgs", -1),
-        replicas=found.get("num_replicas", 1),
-        duplicate_window_s=found.get("duplicate_window", 0) / 1_000_000_000,
-    )
-    revision: str = found.get("metadata", {}).get(_REVISION, "")
-    return StreamSpec(
-        name="",
-        subjects=(),
-        limits=limits,
-        per_subject=found.get("max_msgs_per_subject", -1),
-        revision=int(revision) if revision.isdecimal() else 0,
-    )
-
-
-def _limits(limits: StreamLimits) -> dict[str, Any]:
-    window = min(limits.duplicate_window_s, limits.max_age_s) if limits.max_age_s > 0 else limits.duplicate_window_s
-    return {
-        "max_bytes": limits.max_bytes,
-        "max_age": nanoseconds(limits.max_age_s),
-        "max_msgs": limits.max_messages,
-        "duplicate_window": nanoseconds(window),
-        "num_replicas": limits.replicas,
-    }

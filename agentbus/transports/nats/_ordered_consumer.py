@@ -24,10 +24,11 @@ from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
 from .._stream_specs import MESSAGE_ID, own_headers
-from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
+from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._jetstream_api_requests import JetStreamTransport
 from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
 from ._restore_detection import KnownMessage, RestoreDetector
+from ._stream_configuration import nanoseconds
 
 FORGOTTEN_S = 10.0
 """Seconds after which the server deletes a consumer that has no subscriber."""

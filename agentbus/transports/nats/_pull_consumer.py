@@ -24,8 +24,9 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import ConsumerSpec, Headers, Job, Subscription
-from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream, nanoseconds
+from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream
 from ._jetstream_api_requests import ACK, JetStreamTransport
+from ._stream_configuration import nanoseconds
 
 HEARTBEAT_S = 2.0
 TICK_S = 1.0

@@ -1,0 +1,125 @@
+"""Converts between a `StreamSpec` and JetStream's configuration of a stream. This module does no I/O."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..._subjects import matches
+from .._stream_specs import StreamLimits, StreamSource, StreamSpec, StreamState
+
+_REVISION = "agentbus-revision"
+"""The key of `StreamSpec.revision` in a stream's metadata."""
+
+
+def nanoseconds(seconds: float) -> int:
+    """Convert seconds to JetStream's unit of time."""
+    return round(seconds * 1_000_000_000)
+
+
+def state_of(found: dict[str, Any]) -> StreamState:
+    """Convert the reply to ``STREAM.INFO``."""
+    state = found["state"]
+    return StreamState(
+        messages=state["messages"],
+        size=state["bytes"],
+        first=state["first_seq"],
+        last=state["last_seq"],
+        limits=spec_of(found["config"]).limits,
+    )
+
+
+def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings that must change so that the stream configuration `found` satisfies `spec`."""
+    settings = _settings(spec.beside(spec_of(found)))
+    del settings["allow_direct"]  # other clients may use direct reads; agentbus does not
+    for key in ("allow_msg_ttl", "allow_atomic", "allow_batched", "allow_rollup_hdrs", "discard"):
+        if settings[key] in (False, "old"):
+            del settings[key]  # an existing stream keeps its permissions and its discard policy
+    if "metadata" in settings:  # the server adds its own metadata
+        kept = (
+            {} if spec.exact else {key: value for key, value in found.get("metadata", {}).items() if key != _REVISION}
+        )
+        settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"], **kept}
+    if spec.exact and (spec.sources or found.get("sources")):
+        settings.setdefault("sources", [])
+    elif found.get("sources"):
+        settings.pop("sources", None)
+    if not spec.subjects or (not found.get("subjects") and found.get("sources")):
+        # A stream that copies from an outbox must not capture the outbox's subjects.
+        settings.pop("allow_batched", None)
+        if spec.exact and spec.sources and found.get("subjects"):
+            settings["subjects"] = []
+        return {key: value for key, value in settings.items() if found.get(key, False) != value}
+    # The server gives a stream without subjects its name as a subject.
+    present: list[str] = [
+        subject for subject in found.get("subjects", []) if subject != spec.name or not spec.first_sequence
+    ]
+    missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in present)]
+    settings["subjects"] = present + missing
+    return {key: value for key, value in settings.items() if found.get(key, False) != value}
+
+
+def configuration_of(spec: StreamSpec) -> dict[str, Any]:
+    """Return the configuration with which a stream is created."""
+    wanted = {"name": spec.name, "subjects": list(spec.subjects), "retention": "limits", "storage": "file"}
+    first = {"first_seq": spec.first_sequence} if spec.first_sequence else {}
+    mirror = {} if spec.mirror is None else {"mirror": _source(spec.mirror)}
+    return {**wanted, **_settings(spec), **first, **mirror}
+
+
+def _source(source: StreamSource) -> dict[str, Any]:
+    described: dict[str, Any] = {"name": source.name}
+    if source.rename:
+        described["subject_transforms"] = [{"src": source.filter, "dest": source.rename}]
+    elif source.filter:
+        described["filter_subject"] = source.filter
+    if source.domain:
+        described["external"] = {"api": f"$JS.{source.domain}.API", "deliver": source.deliver}
+    return described
+
+
+def _settings(spec: StreamSpec) -> dict[str, Any]:
+    metadata = {**spec.metadata, **({_REVISION: str(spec.revision)} if spec.revision else {})}
+    return {
+        **_limits(spec.limits),
+        "discard": "new" if spec.refuse_when_full else "old",
+        "max_msgs_per_subject": spec.per_subject,
+        "allow_atomic": spec.batches,
+        "allow_batched": spec.bursts,
+        "allow_msg_ttl": spec.message_ttl,
+        "allow_rollup_hdrs": spec.per_subject > 0,
+        "allow_direct": False,  # any replica may answer a direct read, even a stale one
+        **({"metadata": metadata} if metadata else {}),
+        **({"sources": [_source(source) for source in spec.sources]} if spec.sources else {}),
+        **({"subject_transform": {"src": spec.rename[0], "dest": spec.rename[1]}} if spec.rename else {}),
+    }
+
+
+def spec_of(found: dict[str, Any]) -> StreamSpec:
+    """Convert a stream's JetStream configuration to a spec."""
+    limits = StreamLimits(
+        max_bytes=found.get("max_bytes", -1),
+        max_age_s=found.get("max_age", 0) / 1_000_000_000,
+        max_messages=found.get("max_msgs", -1),
+        replicas=found.get("num_replicas", 1),
+        duplicate_window_s=found.get("duplicate_window", 0) / 1_000_000_000,
+    )
+    revision: str = found.get("metadata", {}).get(_REVISION, "")
+    return StreamSpec(
+        name="",
+        subjects=(),
+        limits=limits,
+        per_subject=found.get("max_msgs_per_subject", -1),
+        revision=int(revision) if revision.isdecimal() else 0,
+    )
+
+
+def _limits(limits: StreamLimits) -> dict[str, Any]:
+    window = min(limits.duplicate_window_s, limits.max_age_s) if limits.max_age_s > 0 else limits.duplicate_window_s
+    return {
+        "max_bytes": limits.max_bytes,
+        "max_age": nanoseconds(limits.max_age_s),
+        "max_msgs": limits.max_messages,
+        "duplicate_window": nanoseconds(window),
+        "num_replicas": limits.replicas,
+    }
