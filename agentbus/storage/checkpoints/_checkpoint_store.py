@@ -51,7 +51,7 @@ class _Slot:
 
 
 @dataclass(slots=True)
-class _Writer:
+class _CheckpointWriter:
     """The state of the saves of one name since its last load.
 
     Attributes:
@@ -111,7 +111,7 @@ class Checkpoints:
         self._upgrade = upgrade
         self._downgrade = downgrade
         self._backend = backend_of(store)
-        self._writers: dict[str, _Writer] = {}
+        self._writers: dict[str, _CheckpointWriter] = {}
 
     async def save(self, name: str, state: bytes) -> int:
         """Save a state, and return the number of the checkpoint.
@@ -181,7 +181,7 @@ class Checkpoints:
             await self._store.commit(changes[at : at + MAX_BATCH])
         self._writers.pop(name, None)
 
-    def _prepare(self, name: str, writer: _Writer, state: bytes) -> tuple[PendingWrite, _Slot]:
+    def _prepare(self, name: str, writer: _CheckpointWriter, state: bytes) -> tuple[PendingWrite, _Slot]:
         number = max(slot.number for slot in writer.slots) + 1
         index = number % self._keep
         slot, key = writer.slots[index], f"{name}.{index}"
@@ -195,7 +195,7 @@ class Checkpoints:
             )
         return PendingWrite(self._backend, changes, prefix=writer.prefix), _Slot(0, number, len(chunks))
 
-    async def _send(self, writer: _Writer) -> int:
+    async def _send(self, writer: _CheckpointWriter) -> int:
         """Send the pending save, and return its number. The save stays pending while its outcome is unknown."""
         assert writer.pending is not None
         write, slot = writer.pending
@@ -213,10 +213,10 @@ class Checkpoints:
         reads = (self._backend.latest(f"{name}.{index}", confirmed=confirmed) for index in range(self._keep))
         return await asyncio.gather(*reads)
 
-    def _new_writer(self, heads: list[Version | None]) -> _Writer:
+    def _new_writer(self, heads: list[Version | None]) -> _CheckpointWriter:
         revision = max((head.entry.revision for head in heads if head), default=0)
         time_s = max((head.time_s for head in heads if head), default=-inf)
-        return _Writer([_slot(head) for head in heads], f"{self._backend.new_id()}-", revision, time_s)
+        return _CheckpointWriter([_slot(head) for head in heads], f"{self._backend.new_id()}-", revision, time_s)
 
     async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
         heads = await self._heads(name, confirmed=confirmed)
