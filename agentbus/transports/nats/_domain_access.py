@@ -56,6 +56,11 @@ class DomainAccess:
         return str(self._links.info.get("server_name", ""))
 
     @property
+    def clustered(self) -> bool:
+        """Whether the server belongs to a cluster or is a leaf node, so that it can be cut off from other servers."""
+        return bool(self._links.info.get("cluster"))
+
+    @property
     def uplink_hint(self) -> str:
         """A sentence for storage errors if the streams are on another server, and otherwise an empty string."""
         if self._stream.hint or not self._links.info or self._links.info.get("jetstream"):
