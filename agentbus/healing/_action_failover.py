@@ -15,8 +15,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from hashlib import blake2b
 
+from ..faults import FAILED
 from ._config import HealingConfig
-from ._model import Perform, Restart
+from ._model import Perform, Rehost, Restart
 
 
 def rendezvous(key: str, nodes: Iterable[str]) -> list[str]:
@@ -121,6 +122,21 @@ class ActionFailover:
             self._done(key, turn, now)
         else:
             turn.due_s = now + self._config.turn_s
+
+    def is_open(self, perform: Perform) -> bool:
+        """Return whether an action is still scheduled."""
+        return (perform.trouble.id, perform.action.name) in self._open
+
+    def cancel(self, perform: Perform) -> None:
+        """Remove a scheduled action."""
+        del self._open[perform.trouble.id, perform.action.name]
+
+    def returned(self, node: str) -> None:
+        """Cancel the re-hostings for a failure of a node that is alive again."""
+        for turn in list(self._open.values()):
+            trouble = turn.perform.trouble
+            if (trouble.kind, trouble.life.node) == (FAILED, node) and isinstance(turn.perform.action, Rehost):
+                self.cancel(turn.perform)
 
     def over(self, node: str, epoch: int) -> list[Perform]:
         """Cancel the restarts for an epoch that has ended. Return those that this node had already requested."""

@@ -9,6 +9,8 @@ A fault goes through these steps:
 * `_execute` applies the plan's actions in order. If an action hits a limit, the rest of the plan waits in `_deferred`,
   and is retried every `RETRY_S` seconds.
 * The node reports its decisions. Other nodes adopt a decision if enough nodes agree (`_told`).
+* A re-hosting is performed only after a roll call has found a majority (`_counted`, and see `_fleet_majority`).
+  Otherwise it waits in `_held`, until the majority or the failed node is back.
 * An agent that comes back starts on probation (`_arrived`). If it has no further fault, it is trusted again
   (`_trusted`).
 
@@ -32,14 +34,18 @@ from ._action_failover import ActionFailover, least_loaded, rendezvous
 from ._action_rate_limits import ActionRateLimiter
 from ._config import HealingConfig
 from ._fault_knowledge import Knowledge, Known
+from ._fleet_majority import FleetMajority
 from ._model import (
     Action,
     Announced,
     Arrived,
     Belief,
+    CallRoll,
+    Counted,
     Effect,
     Event,
     Gone,
+    Left,
     Life,
     Log,
     Perform,
@@ -68,6 +74,7 @@ REQUESTED = "requested"
 MAX_REMEMBERED = 4096
 RETRY_S = 1.0
 """Seconds until a plan that hit a limit is retried."""
+_REMEDY = "Repair the network, or start the missing nodes again. If they are gone for good, move their work by hand."
 _UNREACHABLE = (FAILED, SILENT)
 """The faults that a broken uplink causes. They do not count against a node at another site."""
 _UPLINK_FAULTS = (*_UNREACHABLE, SLOW, ERRING, OVERLOADED)
@@ -112,6 +119,9 @@ class HealingMachine:
         self._heard: dict[str, float] = {}
         self._deferred: dict[str, _Deferred] = {}
         self._restarting: dict[str, tuple[int, float]] = {}
+        self.fleet = FleetMajority(knowledge)
+        self._held: dict[str, Perform] = {}
+        self._roll_s: float | None = None  # the time of the next roll call that no re-hosting asks for
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """Process an event, and return the effects."""
@@ -122,16 +132,26 @@ class HealingMachine:
                 effects = self._arrived(event, now)
             case Gone():
                 effects = self._gone(event, now)
+            case Left():
+                if self.knowledge.epochs.get(event.node) == event.epoch:
+                    self.fleet.remove({event.node})
+                effects = []
+            case Counted():
+                effects = self._counted(event, now)
             case Told():
                 effects = self._told(event, now)
             case Announced():
                 self._turns.announced(event.fault, event.action, event.by, now)
+                if event.action == Rehost.name:
+                    self._held.pop(event.fault, None)
+                    if event.fault.startswith(f"{FAILED}/"):
+                        self.fleet.remove({event.node})
                 effects = []
             case Performed():
                 effects = self._performed(event, now)
             case Tick():
                 effects = self._elapsed(now)
-        effects.extend(self._turns.due(now))
+        effects.extend(CallRoll(move=one) if isinstance(one.action, Rehost) else one for one in self._turns.due(now))
         return effects
 
     def next_deadline(self) -> float | None:
@@ -139,8 +159,8 @@ class HealingMachine:
         times = [one.next_s for one in self._deferred.values()]
         times.extend(belief.until_s for belief in self.knowledge.beliefs() if belief.until_s is not None)
         times.extend(until for _, until in self._restarting.values())
-        due = self._turns.next_deadline()
-        return min([*times, due] if due is not None else times, default=None)
+        times.extend(due for due in (self._turns.next_deadline(), self._roll_s) if due is not None)
+        return min(times, default=None)
 
     def preview(self, trouble: Trouble, now: float) -> list[Record]:
         """Return the actions that a fault would cause, and the nodes that would perform them. Nothing changes."""
@@ -324,6 +344,52 @@ class HealingMachine:
 
     # -- later events ----------------------------------------------------------------------------------------------
 
+    def _counted(self, count: Counted, now: float) -> list[Effect]:
+        """Perform, hold back or resume re-hostings after a roll call."""
+        refusal, move = self.fleet.refusal(count), count.move
+        if not refusal:
+            self.fleet.remove(self.fleet.members - count.answered - self.knowledge.alive.keys())
+        if move is None:
+            if not refusal:
+                self._resume(now)
+            return []
+        if not self._turns.is_open(move):  # Another node was faster, or the failed node is back.
+            return []
+        warning = f"no work is moved, because {refusal}. {_REMEDY}" if refusal and not self._held else ""
+        if not refusal and self._held:
+            refusal = "the majority has only just returned"
+        node = move.trouble.life.node
+        if move.trouble.kind == FAILED and node in count.answered and node not in self.knowledge.alive:
+            refusal = refusal or "the node answers again"
+        if not refusal:
+            return [move]
+        self._turns.cancel(move)
+        self._held[move.trouble.id] = move
+        if len(self._held) > MAX_REMEMBERED:
+            del self._held[next(iter(self._held))]
+        self._roll_s = now + self.config.pull_s if self._roll_s is None else self._roll_s
+        return [Log(record=record_of(move.trouble, move.action, move.rule, f"waits: {refusal}"), warning=warning)]
+
+    def _resume(self, now: float) -> None:
+        """Schedule the held re-hostings again. They wait `restart_s`, because nodes return one after the other."""
+        held, self._held = self._held, {}
+        for move in held.values():
+            again = replace(move, target=self._target(move.trouble, move.action))
+            self._turns.open(again, self._order(move.trouble, move.action), now + self.config.restart_s)
+
+    def _returned(self, node: str, now: float) -> list[Effect]:
+        """Count a node again, and drop the re-hostings that its return makes needless."""
+        self.fleet.add(node)
+        self._turns.returned(node)
+        effects: list[Effect] = []
+        for move in list(self._held.values()):
+            trouble = move.trouble
+            if trouble.life.node == node and (trouble.kind == FAILED or self.knowledge.is_over(trouble.life)):
+                del self._held[trouble.id]
+                outcome, waited_s = "dropped: its node is back", now - move.heard_s
+                effects.append(Log(record=record_of(trouble, move.action, move.rule, outcome, latency_s=waited_s)))
+        return effects
+
     def _performed(self, event: Performed, now: float) -> list[Effect]:
         perform = event.perform
         self._turns.performed(perform, event.outcome == REQUESTED, now)
@@ -340,6 +406,8 @@ class HealingMachine:
     def _gone(self, event: Gone, now: float) -> list[Effect]:
         if not self.knowledge.gone(event.node, event.epoch, now):
             return []
+        if self._roll_s is None:  # If no re-hosting is announced, a roll call must remove the node from the fleet.
+            self._roll_s = now + self.config.restart_s
         return self._ended(event.node, event.epoch, "its node is gone or has restarted", now)
 
     def _ended(self, node: str, epoch: int, outcome: str, now: float) -> list[Effect]:
@@ -358,7 +426,7 @@ class HealingMachine:
         if before == event.epoch and gone > self.config.may_be_out(len(self.knowledge.epochs)):
             # Too many nodes vanished at once, and the epoch is unchanged. This was a partition, and not a fault.
             self.knowledge.forget(FAILED, Life("", event.node, event.epoch))
-        effects = self._ended(event.node, event.epoch - 1, "it has restarted", now)
+        effects = self._ended(event.node, event.epoch - 1, "it has restarted", now) + self._returned(event.node, now)
         if self._restarting.get(event.node, (event.epoch, 0.0))[0] < event.epoch:
             del self._restarting[event.node]
         elif before == event.epoch:
@@ -408,6 +476,11 @@ class HealingMachine:
 
     def _elapsed(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
+        if self._roll_s is not None and self._roll_s <= now:
+            self._roll_s = None
+            if self._held or self.fleet.members - self.knowledge.alive.keys():
+                self._roll_s = now + self.config.pull_s
+                effects.append(CallRoll())
         for node, (_, until) in list(self._restarting.items()):
             if until <= now:
                 del self._restarting[node]

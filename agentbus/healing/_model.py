@@ -207,6 +207,31 @@ class Gone:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Left:
+    """A node has left gracefully, in that lifetime."""
+
+    node: str
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Counted:
+    """The result of a `CallRoll`.
+
+    Attributes:
+        move: the re-hosting that waits for this result, if there is one.
+        answered: the nodes whose healers have answered, including this node.
+        without_healer: the nodes that appear to be alive, but host no healer that could answer.
+        can_store: whether the broker is known to work for this node.
+    """
+
+    move: Perform | None = None
+    answered: frozenset[str]
+    without_healer: frozenset[str] = frozenset()
+    can_store: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
     """Another node reports a standing. The service has verified that `by` is alive and sent the report."""
 
@@ -221,6 +246,7 @@ class Announced:
     fault: str
     action: str
     by: str
+    node: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -236,7 +262,7 @@ class Tick:
     """Time has passed."""
 
 
-Event = Trouble | Arrived | Gone | Told | Announced | Performed | Tick
+Event = Trouble | Arrived | Gone | Left | Counted | Told | Announced | Performed | Tick
 
 
 # -- effects ---------------------------------------------------------------------------------------------------------
@@ -254,6 +280,13 @@ class Perform:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CallRoll:
+    """Find out which nodes this node reaches now, and report the result as `Counted`."""
+
+    move: Perform | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Tell:
     """Report a standing to all nodes."""
 
@@ -262,12 +295,13 @@ class Tell:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Log:
-    """Write an entry to the healing log, and publish it."""
+    """Write an entry to the healing log, and publish it. A `warning` also goes to the node's own log."""
 
     record: Record
+    warning: str = ""
 
 
-Effect = Perform | Tell | Log
+Effect = Perform | CallRoll | Tell | Log
 
 
 def outcome_of(belief: Belief, now: float) -> str:

@@ -7,22 +7,25 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import replace
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
 
-from .._subjects import check_name
+from .._subjects import Subjects, check_name
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
-from ..faults import Fault, PeerEvent
+from ..faults import PEER_EVENT_KIND_LEFT, Fault, PeerEvent
+from ..messaging._durable_streams import DurableStreams
+from ..messaging._serialization import full_name
 from ..messaging._site_placement import HUB, site_of
 from ..peers import Electorate, PeerId, Standing
+from ..transports._interface import StreamLimits, last_confirmed
 from ._codec import (
     HealingAction,
     PlanReply,
@@ -47,9 +50,12 @@ from ._model import (
     Announced,
     Arrived,
     Belief,
+    CallRoll,
+    Counted,
     Effect,
     Event,
     Gone,
+    Left,
     Life,
     Log,
     Perform,
@@ -119,6 +125,22 @@ EVERYBODY = "everybody"
 """The topic for requests to all healers. A node with this name would receive them twice, which is harmless."""
 MAX_EFFECTS = 64
 """The maximum number of concurrent restarts and re-hostings."""
+ANSWERS_S = 0.02
+"""Seconds between two checks of the answers to a roll call."""
+
+
+async def _can_store(ctx: Context, timeout_s: float) -> bool:
+    """Return whether this node reaches its only server, or else a majority of the servers that store a stream."""
+    with suppress(AgentBusError, TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            if getattr(ctx.transport, "clustered", False):
+                streams = DurableStreams(ctx.transport, Subjects(ctx.realm), StreamLimits())
+                await streams.ensure_seen()
+                await last_confirmed(ctx.transport, streams.seen, f"{ctx.realm}.seen.{ctx.node}.none")
+            else:  # A single server cannot be on both sides of a partition, and needs no JetStream to show it.
+                await ctx.transport.flush(timeout_s=timeout_s)
+            return True
+    return False
 
 
 class Healer(Agent):
@@ -173,6 +195,7 @@ class Healer(Agent):
         self._tasks: set[asyncio.Task[None]] = set()
         self._hosting = RestartRequestHandler(self)
         self._answered: set[str] = set()
+        self._roll_calls: list[set[str]] = []  # the answers to each roll call in progress
         self._pulls = 0
         self._next_pull_s = 0.0
 
@@ -230,6 +253,8 @@ class Healer(Agent):
     @on(PeerEvent, topic="{node}")
     async def _hear_peer(self, event: PeerEvent, ctx: Context) -> None:
         await self._look(ctx)
+        if event.kind == PEER_EVENT_KIND_LEFT and ctx.sender_epoch == ctx.epoch:
+            await self._step(Left(node=event.node, epoch=event.epoch), ctx)
 
     async def _look(self, ctx: Context) -> None:
         """Feed the nodes that have joined or left since the previous check into the state machine."""
@@ -281,6 +306,9 @@ class Healer(Agent):
     @on(Standings, topic="{node}")
     async def _hear_standings(self, answer: Standings, ctx: Context) -> None:
         await self._look(ctx)
+        if ctx.sender_epoch == answer.by_epoch >= self._knowledge.epochs.get(answer.by, 0):
+            for answered in self._roll_calls:
+                answered.add(answer.by)
         if not self._is_from(ctx, answer.by, answer.by_epoch):
             return
         self._answered.add(answer.by)
@@ -313,22 +341,48 @@ class Healer(Agent):
     async def _do(self, effect: Effect, ctx: Context) -> None:
         match effect:
             case Log():
+                if effect.warning:
+                    ctx.log.warning(effect.warning)
                 await self.write(effect.record, ctx)
             case Tell():
                 with suppress(AgentBusError):
                     told = to_belief(effect.belief, ctx.now())
                     await ctx.publish(StandingTold(standing=told, by=ctx.node, by_epoch=ctx.epoch))
             case Perform():
-                self._start(effect, ctx)
+                self._start(f"{effect.action.name} {effect.trouble.life}", self._perform(effect, ctx), ctx)
+            case CallRoll():
+                self._start("roll call", self._call_roll(effect.move, ctx), ctx)
 
-    def _start(self, perform: Perform, ctx: Context) -> None:
-        name = f"healing: {perform.action.name} {perform.trouble.life}"
+    def _start(self, what: str, work: Coroutine[Any, Any, None], ctx: Context) -> None:
+        name = f"healing: {what}"
         if len(self._tasks) >= MAX_EFFECTS:  # The action will be retried.
             ctx.log.warning("too many healing actions are running", dropped=name)
+            work.close()
             return
-        task = asyncio.get_running_loop().create_task(self._perform(perform, ctx), name=name)
+        task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    async def _call_roll(self, move: Perform | None, ctx: Context) -> None:
+        """Ask all healers for their standings, which every release answers, and count the answers within `turn_s`."""
+        answered, refusal, until_s = {ctx.node}, self._machine.fleet.refusal, ctx.now() + self.config.turn_s
+        healers = {peer.node for peer in ctx.peers.alive() if full_name(PlanRequest) in peer.answers}
+        others = frozenset(self._knowledge.local_nodes() - healers)
+        self._roll_calls.append(answered)
+        try:
+            with suppress(AgentBusError):
+                asked = StandingsRequest(by=ctx.node, by_epoch=ctx.epoch)
+                await ctx.publish(asked, topic=EVERYBODY, timeout_s=self.config.turn_s)
+            while True:
+                await asyncio.sleep(ANSWERS_S)
+                count = Counted(move=move, answered=frozenset(answered), without_healer=others)
+                if not refusal(count) or healers & self._knowledge.local_nodes() <= answered or ctx.now() >= until_s:
+                    break
+        finally:
+            self._roll_calls = [one for one in self._roll_calls if one is not answered]
+        if refusal(count) and not refusal(replace(count, can_store=True)):
+            count = replace(count, can_store=await _can_store(ctx, self.config.effect_s))
+        await self._step(count, ctx)
 
     async def _perform(self, perform: Perform, ctx: Context) -> None:
         outcome = REQUESTED
@@ -384,7 +438,7 @@ class Healer(Agent):
     async def _hear_announcement(self, action: HealingAction, ctx: Context) -> None:
         requested = action.outcome == REQUESTED and action.by not in (ctx.node, action.node)
         if requested and self._is_from(ctx, action.by, action.by_epoch):
-            await self._step(Announced(fault=action.fault, action=action.action, by=action.by), ctx)
+            await self._step(Announced(fault=action.fault, action=action.action, by=action.by, node=action.node), ctx)
 
     # -- requests from other nodes ---------------------------------------------------------------------------------
 
