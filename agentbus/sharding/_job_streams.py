@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 
 from .._subjects import check_name
 from .._validation import check_bytes, count
 from ..errors import ConfigurationError
 from ..messaging._site_placement import hub_transport
-from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
-from ..transports._stream_specs import FOREVER
+from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport, last_confirmed
+from ..transports._stream_specs import FOREVER, STORAGE_S
 from ._codec import decode_attest, decode_entry, encode
 from ._model import Attest, Claim, Entry, Segment, ShardJob
 
@@ -35,7 +36,8 @@ class Journal:
         job: The job.
         limits: The storage limits of each stream. The default is the same as for `ShardConfig.limits`. The number of
             replicas comes from `ShardJob.replicas`, and not from these limits.
-        timeout_s: The timeout of one operation.
+        timeout_s: The timeout of one operation. The default outlasts two leader elections. Behind a site's uplink,
+            the default is 5 s.
     """
 
     def __init__(
@@ -45,7 +47,7 @@ class Journal:
         job: ShardJob,
         *,
         limits: StreamLimits | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> None:
         self._transport, self._realm = transport, realm
         self._root = f"{check_name(realm, 'realm')}.shard.{job.name}"
@@ -82,6 +84,9 @@ class Journal:
     async def put(self, shard: int, body: bytes, *, message_id: str, expected: int | None = None) -> int:
         """Store one input (a batch of records), and return its sequence number.
 
+        After `StorageFailed`, the input may have been stored. Repeat the call with the same `message_id`, which the
+        broker remembers for 120 s. After that time, only `expected` keeps the input from being stored twice.
+
         Raises:
             ConfigurationError: The job has no such shard, or the body is not bytes.
             StorageFailed, Conflict, PayloadTooLarge: See `Transport.store`.
@@ -117,6 +122,10 @@ class Journal:
             self.inputs_stream, f"{self._root}.in.*", 0, timeout_s=self._timeout_s
         )
         return message.sequence if message else 0
+
+    async def last_input(self, shard: int, *, confirmed: bool = False) -> int:
+        """Return the sequence number of a shard's last input, or 0 if there is none. See `last` for `confirmed`."""
+        return await self._last(self.inputs_stream, f"{self._root}.in.{shard}", confirmed)
 
     async def check(self) -> Mapping[int, int]:
         """Return the same result as `counts`, after checking that the stored inputs fit the job.
@@ -188,11 +197,17 @@ class Journal:
         )
         return None if message is None else (message.sequence, decode_entry(message.body))
 
-    async def last(self, shard: int) -> int:
-        """Return the sequence number of the last entry of a shard's log, or 0 if the log is empty."""
-        message = await (await self._streams()).last(
-            self.results_stream, f"{self._root}.out.{shard}", timeout_s=self._timeout_s
-        )
+    async def last(self, shard: int, *, confirmed: bool = False) -> int:
+        """Return the sequence number of the last entry of a shard's log, or 0 if the log is empty.
+
+        In a cluster, the result can be up to 20 s old unless it is `confirmed` by a majority of the servers.
+        """
+        return await self._last(self.results_stream, f"{self._root}.out.{shard}", confirmed)
+
+    async def _last(self, stream: str, subject: str, confirmed: bool) -> int:
+        transport = await self._streams()
+        read = partial(last_confirmed, transport) if confirmed else transport.last
+        message = await read(stream, subject, timeout_s=self._timeout_s)
         return message.sequence if message else 0
 
     async def next_attest(self, shard: int, after: int) -> tuple[int, Attest | None] | None:

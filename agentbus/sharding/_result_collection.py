@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 
 from .._validation import count
+from ..errors import StorageFailed
 from ..transports._interface import Transport
+from ..transports._stream_specs import STORAGE_S
 from ._job_streams import Journal
 from ._model import Segment, ShardJob
 from ._result_log import ShardLog, Trust, everybody
+
+AT_ONCE = 32
+"""The number of shards whose ends are confirmed concurrently."""
+AGAIN_S = 0.25
+"""Seconds before outdated results are read again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +66,9 @@ async def collect(
 ) -> Outcome:
     """Read the results that all shards have committed so far.
 
+    A complete outcome is confirmed by a majority of the servers, so it covers every input that was stored before the
+    call. An incomplete outcome can be up to 20 s old in a cluster.
+
     Args:
         transport: A connected transport, such as ``ctx.transport`` or ``node.transport``.
         job: The job.
@@ -72,12 +83,37 @@ async def collect(
     """
     liars = count("liars", liars)
     journal = Journal(transport, realm, job)
-    counts = await journal.check()
-    shards = [await _read(journal, shard, counts.get(shard, 0), liars, trusted) for shard in range(job.shards)]
-    return Outcome(shards=tuple(shards))
+    time = asyncio.get_running_loop().time
+    ends: list[list[int]] = []
+    deadline = 0.0
+    while True:
+        counts = await journal.check()
+        read = [await _read(journal, shard, counts.get(shard, 0), liars, trusted) for shard in range(job.shards)]
+        outcome = Outcome(shards=tuple(shard for shard, _ in read))
+        if not outcome.complete:
+            return outcome
+        if not ends:
+            ends, deadline = await _confirmed_ends(journal), time() + STORAGE_S
+        if all(log.position >= put and log.last >= entry for (_, log), (put, entry) in zip(read, ends, strict=True)):
+            return outcome
+        if time() >= deadline:
+            raise StorageFailed(
+                f"the results of job {job.name!r} do not match the confirmed state of its streams. Check the servers "
+                "and the links between them, and call collect again."
+            )
+        await asyncio.sleep(AGAIN_S)
 
 
-async def _read(journal: Journal, shard: int, inputs: int, liars: int, trusted: Trust) -> ShardOutcome:
+async def _confirmed_ends(journal: Journal) -> list[list[int]]:
+    """Return the sequence numbers of the last input and of the last log entry of each shard."""
+    shards, ends = range(journal.job.shards), list[int]()
+    for first in shards[::AT_ONCE]:
+        reads = (journal.last_input, journal.last)
+        ends += await asyncio.gather(*(read(one, confirmed=True) for one in shards[first:][:AT_ONCE] for read in reads))
+    return [ends[2 * shard : 2 * shard + 2] for shard in shards]
+
+
+async def _read(journal: Journal, shard: int, inputs: int, liars: int, trusted: Trust) -> tuple[ShardOutcome, ShardLog]:
     log, segments, at = ShardLog(), dict[int, Segment](), 0
     while (found := await journal.next(shard, at)) is not None:
         at, entry = found
@@ -88,7 +124,7 @@ async def _read(journal: Journal, shard: int, inputs: int, liars: int, trusted: 
         at, attest = said
         log.apply(at, attest)
     live = [segments[link.sequence] for link in log.links]
-    return ShardOutcome(
+    outcome = ShardOutcome(
         shard=shard,
         results=tuple(pair for one in live for pair in zip(one.inputs, one.results, strict=True)),
         inputs=inputs,
@@ -96,3 +132,4 @@ async def _read(journal: Journal, shard: int, inputs: int, liars: int, trusted: 
         void_segments=log.void,
         ignored=log.ignored,
     )
+    return outcome, log

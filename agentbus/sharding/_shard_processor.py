@@ -22,6 +22,7 @@ from structlog.typing import FilteringBoundLogger
 from .._validation import check_bytes
 from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ..peers import PeerId
+from ..storage._pending_write import REFUSALS
 from ._job_streams import Journal
 from ._model import Claim, Finding, Segment, ShardConfig, digest_of
 from ._result_log import ShardLog
@@ -80,6 +81,9 @@ class Recomputation(Generic[S]):
         # Step 2: check that it skipped no input. If the stream has dropped some inputs since, this is unknown.
         inputs = await self._journal.inputs(shard, after, len(segment.inputs))
         if tuple(number for number, _ in inputs) != segment.inputs:
+            read_to = inputs[-1][0] if inputs else after
+            if len(inputs) < len(segment.inputs) and await self._journal.last_input(shard, confirmed=True) > read_to:
+                return Finding.UNKNOWN  # a deposed leader has answered, and does not have the newest inputs
             kept = await self._journal.oldest_input()
             return Finding.CONFIRMED if 0 < kept <= segment.inputs[0] else Finding.UNKNOWN
         if len(segment.results) != len(inputs):
@@ -164,7 +168,8 @@ class ShardProcessor(Generic[S]):
         self._unreadable = unreadable
         self._logger = logger.bind(shard=shard, token=token)
         self._at = 0  # the last log entry that the state in memory reflects
-        self._tries = 0
+        self._writes = 0
+        self._waits_for: type[Exception] | None = None  # the kind of error that was logged since the last write
 
     async def run(self) -> None:
         """Works on the shard until it is cancelled. Raises `Fenced`, and exceptions of the user's code."""
@@ -174,8 +179,14 @@ class ShardProcessor(Generic[S]):
             except Conflict:
                 await asyncio.sleep(CONFLICT_S)  # then read the log to find the current holder
             except (StorageFailed, NotConnected) as error:
-                self._logger.info("shard waits for its streams", error=str(error))
-                await asyncio.sleep(self._config.leases.retry_s)
+                await self._pause(error)
+
+    async def _pause(self, error: Exception) -> None:
+        if type(error) is not self._waits_for:
+            log = self._logger.warning if isinstance(error, REFUSALS) else self._logger.info
+            log("shard waits for its streams", error=str(error))
+        self._waits_for = type(error)
+        await asyncio.sleep(self._config.leases.retry_s)
 
     async def _hold(self) -> None:
         state = await self._take()
@@ -291,13 +302,23 @@ class ShardProcessor(Generic[S]):
         )
 
     async def _append(self, entry: Claim | Segment) -> None:
+        """Repeat one write with the same id until it is stored or refused.
+
+        If the broker has stored the write and forgotten its id, the result is a `Conflict`. That is harmless, because
+        the state is then restored from the log, which includes the write.
+        """
         self._check()
-        self._tries += 1
-        sequence = await self._journal.append(
-            self.shard,
-            entry,
-            expected=self._at,
-            message_id=f"{self._me}/{self._run_id}/{self._tries}",
-        )
+        self._writes += 1
+        message_id = f"{self._me}/{self._run_id}/{self._writes}"
+        while True:
+            try:
+                sequence = await self._journal.append(self.shard, entry, expected=self._at, message_id=message_id)
+                break
+            except REFUSALS:
+                raise
+            except (StorageFailed, NotConnected) as error:
+                await self._pause(error)
+                self._not_fenced()
+        self._waits_for = None
         self._log.apply(sequence, entry)
         self._at = sequence

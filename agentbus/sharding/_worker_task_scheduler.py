@@ -32,6 +32,8 @@ DEAF = 10
 """Seconds without a tick after which supervision is assumed to have given up on the agent."""
 COUNT_S = 0.5
 """Seconds between two counts of all inputs."""
+RESTORE_S = 2.0
+"""Seconds between two checks of whether the stream still has the newest log entry that this worker has read."""
 
 
 class ShardScheduler(Generic[S]):
@@ -76,6 +78,8 @@ class ShardScheduler(Generic[S]):
         self._ticked_s = ctx.now()
         self._closing: asyncio.Task[None] | None = None
         self._closed = False  # once closed, nothing starts, even if a lease is still granted
+        self._followed = 0  # the sequence number of the last message from the follower
+        self._restored = False  # whether the stream has lost entries that `_logs` include
         self._counts: dict[int, int] = {}
         self._moved_s = dict.fromkeys(range(job.shards), ctx.now())
 
@@ -103,7 +107,8 @@ class ShardScheduler(Generic[S]):
             on_lost=self._lost,
         )
         self._following = await self._journal.follow(self._read)
-        for name, run in (("checks", self._inspector.run), ("counts", self._count), ("watch", self._watch)):
+        tasks = {"checks": self._inspector.run, "counts": self._count, "watch": self._watch, "logs": self._check_logs}
+        for name, run in tasks.items():
             self._tasks.append(asyncio.get_running_loop().create_task(run(), name=f"{ctx.me}: {name}"))
 
     async def close(self) -> None:
@@ -125,6 +130,12 @@ class ShardScheduler(Generic[S]):
     async def tick(self, now: float) -> None:
         """Make the decisions that are due. Raise the error of a failed task."""
         self._ticked_s = now
+        if self._restored:  # Supervision does not restart an agent for an `AgentBusError`.
+            raise RuntimeError(
+                f"the logs of job {self._job.name!r} have lost entries, probably because the broker was restored from "
+                "a backup. The worker reads them again when it restarts. Store the inputs that came after the backup "
+                "again."
+            )
         for task in self._tasks:
             if task.done() and not task.cancelled():
                 task.result()
@@ -262,6 +273,10 @@ class ShardScheduler(Generic[S]):
     # -- reading all logs ------------------------------------------------------------------------------------------
 
     def _read(self, shard: int, sequence: int, entry: Entry | None) -> None:
+        self._restored |= sequence <= self._followed
+        if self._restored:
+            return
+        self._followed = sequence
         log = self._logs[shard]
         counts = log.apply(sequence, entry)
         if isinstance(entry, Attest):
@@ -273,6 +288,16 @@ class ShardScheduler(Generic[S]):
                 self._inspector.seen(shard, sequence, link.author)
         elif counts:
             self._nudged = True
+
+    async def _check_logs(self) -> None:
+        """Detect a restore after which nobody writes. The follower reveals a restore only with the next entry."""
+        journal = self._journal
+        while True:
+            await asyncio.sleep(RESTORE_S)
+            known, shard = max((log.last, shard) for shard, log in self._logs.items())
+            with suppress(AgentBusError):
+                if await journal.last(shard) < known and await journal.last(shard, confirmed=True) < known:
+                    self._restored = True
 
     async def _count(self) -> None:
         while True:

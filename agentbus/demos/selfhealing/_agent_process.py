@@ -30,6 +30,7 @@ from agentbus.peers import StandingView
 from agentbus.sharding import ShardConfig, ShardJob, ShardWorker
 from agentbus.sharding import local as shards
 from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
+from agentbus.transports._stream_specs import STORAGE_S
 from agentbus.transports.nats import NatsTransport
 
 from .._child_processes import ParentPipe
@@ -211,7 +212,7 @@ class ReportingTransport(NatsTransport):
         expected: int | None = None,
         among: str = "",
         ttl_s: float | None = None,
-        timeout_s: float = 5.0,
+        timeout_s: float = STORAGE_S,
     ) -> Stored:
         """Store a message, and report a result that the server rejects."""
         try:
