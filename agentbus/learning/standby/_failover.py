@@ -10,8 +10,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from ..._subjects import check_name
-from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
+from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, Unauthorized
 from ...storage import Bucket
+from ...storage._pending_write import OutcomeUnknown
 from ...storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
 from .._weight_serialization import Weights, pack
 from ..privacy._epsilon_accounting import Account, latest
@@ -27,8 +28,6 @@ HEAD_BYTES = 16 << 10
 """The bytes of a record that are reserved for everything except the arrays."""
 RENEWALS = 3
 """A coordinator that misses this many renewals of its lease is listed as interrupted."""
-OPEN_ATTEMPTS = 3
-"""How often the bucket is opened if the broker does not reply, as during its restart."""
 NEVER = 1 << 62
 """A revision that no key has."""
 _numbers = count(1)
@@ -88,17 +87,11 @@ class CoordinatorFailover:
         return self
 
     async def _opened(self) -> Bucket:
-        failures = 0
         while True:
             try:
                 return await open_bucket(self._node)
             except NotConnected:
-                pass
-            except StorageFailed as error:
-                failures += 1
-                if failures == OPEN_ATTEMPTS or not error.retryable:
-                    raise
-            await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(RETRY_S)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -169,7 +162,7 @@ class CoordinatorFailover:
 
     async def _check_permission(self) -> None:
         try:
-            await self._records.patiently(lambda: self._bucket.update(self._lease, b"", NEVER))
+            await self._records.patiently(lambda: self._bucket.update(self._lease, b"", NEVER), writes=True)
         except Conflict:
             return
         except Unauthorized as error:
@@ -187,8 +180,15 @@ class CoordinatorFailover:
                     return record
         return None
 
+    async def _current(self) -> list[Record]:
+        """Read the records. An unfinished run needs no confirmed read, because its claim fails if the read is stale."""
+        records = await self._records.read(confirmed=False)
+        if not records or records[-1].finished or self._ended(records) is not None:
+            return await self._records.read()
+        return records
+
     async def _look(self) -> Record | None:
-        records = await self._records.read()
+        records = await self._current()
         ended = self._ended(records)
         if records:
             if ended is None and self._turn is not None and self._turn.contested:
@@ -199,7 +199,7 @@ class CoordinatorFailover:
     async def _claim(self, token: int) -> Record:
         """Fence off former coordinators. Return their last record, or the record of a new run."""
         while True:
-            records = await self._records.read()
+            records = await self._current()
             if (ended := self._ended(records)) is not None:
                 return ended
             newest = records[-1] if records else Record(finished=True)
@@ -278,13 +278,13 @@ class CoordinatorFailover:
         if not records or not (records[-1].number or records[-1].identity):
             return None
         record = records[-1]
-        return replace(record, account=record.account and await self.account(record.account))
+        return replace(record, account=record.account and await self.account(record.account, confirmed=True))
 
     async def is_held(self) -> bool:
         """Return whether a coordinator is at work. A living coordinator renews its lease every second."""
-        first = await self._bucket.get(self._lease)
+        first = await self._bucket.get(self._lease, confirmed=True)
         for _ in range(round(RENEWALS * CONFIG.renew_s / RETRY_S)):
-            entry = first and await self._bucket.get(self._lease)
+            entry = first and await self._bucket.get(self._lease, confirmed=True)
             if first is None or entry is None or entry.revision != first.revision:
                 return entry is not None
             await asyncio.sleep(RETRY_S)
@@ -292,9 +292,13 @@ class CoordinatorFailover:
 
     # -- the privacy account and the frozen arrays -----------------------------------------------------------------
 
-    async def account(self, known: Account) -> Account:
-        """Return the stored account of the same training, if it is more complete than `known`."""
-        return latest(known.training, [known, *(record.account for record in await self._accounts.read())])
+    async def account(self, known: Account, *, confirmed: bool = False) -> Account:
+        """Return the stored account of the same training, if it is more complete than `known`.
+
+        The active coordinator reads without confirmation by default, because `save_account` fails after a stale read.
+        """
+        records = await self._accounts.read(confirmed=confirmed or self._turn is None)
+        return latest(known.training, [known, *(record.account for record in records)])
 
     async def save_account(self, account: Account) -> None:
         """Store the account. Raises `Conflict` if another coordinator has written it since `account` has read it."""
@@ -368,8 +372,9 @@ class CoordinatorFailover:
             content = await self._large.put(saved)
             try:
                 await self._write(saved, content=content)
-            except Conflict:
-                await self._large.drop(content)
+            except Conflict as error:
+                if not isinstance(error.__cause__, OutcomeUnknown):  # Otherwise the successor may need these weights.
+                    await self._large.drop(content)
                 raise
 
     async def _write(self, saved: Saved, *, data: bytes = b"", content: str = "") -> None:

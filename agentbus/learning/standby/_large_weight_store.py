@@ -19,6 +19,8 @@ NEEDED_S = 15.0
 STAYS_S = 600.0
 """The longest time that a coordinator waits after a run until the standbys have the weights, in seconds."""
 LOOK_S = 0.25
+WITHDRAW_S = 2.0
+"""The timeout for withdrawing a request for the weights, which otherwise expires."""
 
 
 class LargeWeightStore:
@@ -95,8 +97,9 @@ class LargeWeightStore:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)
         if said is not None:
-            with suppress(AgentBusError):
-                await self._bucket.purge(self._key)
+            with suppress(AgentBusError, TimeoutError):
+                async with asyncio.timeout(WITHDRAW_S):
+                    await self._bucket.purge(self._key)
 
     async def handed_over(self) -> None:
         """Wait until no standby needs the weights, for at most `STAYS_S`."""

@@ -2,18 +2,24 @@
 
 With two slots, the result of a run can still be read while the next run is in progress. A write succeeds only if the
 slot is unchanged since this coordinator last read or wrote it. Otherwise the write raises `Conflict`.
+
+A plain read may come from a deposed leader. It is enough before a write to the same slot, which then fails. Any other
+decision needs a confirmed read.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
-from ...errors import Conflict, NotConnected, StorageFailed, StorageFull
-from ...storage._store_interface import Store
+from ...errors import Conflict, NotConnected, StorageFailed
+from ...storage._pending_write import REFUSALS, OutcomeUnknown
+from ...storage._store_access import backend_of, pending_write
+from ...storage._store_interface import Put, Store
 from ._codec import decode, encode
 from ._model import Record
 
@@ -21,6 +27,8 @@ T = TypeVar("T")
 SLOTS = 2
 RETRY_S = 0.25
 """Seconds before a retry when the storage does not answer."""
+ATTEMPT_S = 5.0
+"""Seconds after which an unacknowledged write is logged, and sent again."""
 
 
 class RunStore:
@@ -40,16 +48,24 @@ class RunStore:
         self._contents = [""] * SLOTS
         self._told = False  # whether the current outage was logged
 
-    async def read(self) -> list[Record]:
-        """Return the records of the latest runs, the newest last. Raises `CheckpointInvalid`."""
-        found = [await self.patiently(lambda slot=slot: self._read(slot)) for slot in range(SLOTS)]
+    async def read(self, *, confirmed: bool = True) -> list[Record]:
+        """Return the records of the latest runs, the newest last. Raises `CheckpointInvalid`.
+
+        Even a read that is not `confirmed` is never older than an earlier read or write of this instance.
+        """
+        found = [await self.patiently(partial(self._read, slot, confirmed)) for slot in range(SLOTS)]
         return sorted((record for record in found if record.run), key=lambda record: record.run)
 
-    async def _read(self, slot: int) -> Record:
+    async def _read(self, slot: int, confirmed: bool) -> Record:
         key = f"{self._under}.{slot}"
-        entry = await self._store.get(key)
-        record = Record() if entry is None else decode(entry.value, f"the stored value {key!r}")
-        self._revisions[slot] = await self._store.revision(key) if entry is None else entry.revision
+        found = await backend_of(self._store).latest(key, confirmed=confirmed)
+        revision = found.entry.revision if found else 0
+        if not confirmed and revision < self._revisions[slot]:
+            return await self._read(slot, confirmed=True)
+        record = (
+            decode(found.entry.value, f"the stored value {key!r}") if found and not found.entry.deleted else Record()
+        )
+        self._revisions[slot] = revision
         self._contents[slot] = record.content
         return record
 
@@ -60,38 +76,28 @@ class RunStore:
             The address of the content that is no longer needed, or an empty string.
 
         Raises:
-            Conflict: another coordinator has written there.
-            StorageFull: the storage is full.
+            Conflict: another coordinator has written there. If the cause is `OutcomeUnknown`, the other coordinator
+                may have continued from this record.
+            StorageFailed: the storage is full, or has refused the write for another reason.
         """
-        slot, value, doubt = record.run % SLOTS, encode(record), False
+        slot = record.run % SLOTS
         key = f"{self._under}.{slot}"
-        while True:
-            try:
-                self._revisions[slot] = await self._store.update(key, value, self._revisions[slot])
-                break
-            except Conflict:  # This may be our own write, if its acknowledgement was lost.
-                entry = await self.patiently(lambda: self._store.get(key)) if doubt else None
-                if entry is None or entry.value != value:
-                    raise
-                self._revisions[slot] = entry.revision
-                break
-            except StorageFull:
-                raise
-            except (StorageFailed, NotConnected) as error:
-                doubt = True
-                await self._pause(error)
-        self._told = False
+        write = pending_write(self._store, Put(key, encode(record), self._revisions[slot]))
+        try:
+            (self._revisions[slot],) = await self.patiently(partial(write.send, timeout_s=ATTEMPT_S), writes=True)
+        except OutcomeUnknown as error:
+            raise Conflict(f"another coordinator has written {key!r}. Read the run again.") from error
         former, self._contents[slot] = self._contents[slot], record.content
         return "" if former in self._contents else former
 
-    async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Repeat `work` until the storage answers."""
+    async def patiently(self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
+        """Repeat `work` until the storage answers. If `work` `writes`, a refusal is an answer too."""
         while True:
             try:
                 found = await work()
-            except (Conflict, StorageFull):
-                raise
             except (StorageFailed, NotConnected) as error:
+                if writes and isinstance(error, (OutcomeUnknown, *REFUSALS)):
+                    raise
                 await self._pause(error)
             else:
                 self._told = False
