@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from agentbus.faults import FAILED
+from agentbus import Agent, Context, Node, on_start
+from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.healing._machine import REQUESTED
 from agentbus.healing._model import (
@@ -20,9 +23,13 @@ from agentbus.healing._model import (
     Performed,
     Tick,
 )
+from agentbus.healing._service import _can_store
 from agentbus.membership import Membership, local
-from agentbus.testing import Simulation
+from agentbus.testing import Cluster, Simulation
+from tests.nats_server import NatsServer
+from tests.waiting import until
 
+from .fleet import Roll
 from .test_machine import NODES, machine, trouble
 from .test_sites import EPOCHS, SITES, healer
 
@@ -207,3 +214,36 @@ def test_a_single_healer_moves_the_work_of_nodes_without_healers() -> None:
         assert moved == [("a", "d")]
 
     Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("jetstream", [True, False])
+async def test_two_nodes_on_one_server_heal(tmp_path: Path, jetstream: bool) -> None:
+    server, roll, moved = NatsServer(tmp_path, jetstream=jetstream).start(), Roll(), list[str]()
+    roll.nodes["b"] = 7
+    one = Healer(config=HealingConfig.local(), on_rehost=lambda _agent, node, _reason: moved.append(node))
+    try:
+        async with Node(server.url, name="a", agents=[one], peers=roll, drain_s=0.1) as node:
+            del roll.nodes["b"]
+            await node.publish(Fault(kind=FAILED, node="b", epoch=7), topic="a")
+            await until(lambda: moved)
+    finally:
+        server.kill()
+    assert moved == ["b"]
+
+
+class Host(Agent):
+    @on_start
+    async def keep(self, ctx: Context) -> None:
+        self.context = ctx
+
+
+@pytest.mark.slow
+async def test_a_node_whose_server_is_a_deposed_leader_cannot_store() -> None:
+    host = Host()
+    async with Cluster(partitions=True) as cluster, Node(cluster.url_of(0), agents=[host], drain_s=0.1) as node:
+        assert await _can_store(host.context, 20.0)
+        await cluster.elect(node.streams.seen, 0)
+        assert await _can_store(host.context, 20.0)
+        cluster.partition({0}, {1, 2})
+        assert not await _can_store(host.context, 1.5)
+        cluster.heal()
