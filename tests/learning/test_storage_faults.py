@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -11,6 +12,8 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Conflict
 from agentbus.learning.standby import CoordinatorFailover, Saved
+from agentbus.learning.standby._failover import open_bucket
+from agentbus.learning.standby._large_weight_store import LargeWeightStore
 from agentbus.learning.standby._model import Record
 from agentbus.learning.standby._run_store import RunStore
 from agentbus.storage import Bucket
@@ -18,7 +21,7 @@ from agentbus.testing import Simulation
 from agentbus.transports._stream_specs import WriteRefused
 from tests.storage.fault_seeds import SEEDS
 
-from .test_standby import same, state
+from .test_standby import large, same, state
 
 ROUNDS = 8
 
@@ -143,4 +146,38 @@ def test_a_refused_save_reaches_the_caller(monkeypatch: pytest.MonkeyPatch) -> N
         with pytest.raises(WriteRefused):
             await records.write(Record(run=1))
 
+    Simulation(1).run(scenario)
+
+
+def test_large_weights_are_kept_if_a_successor_may_have_continued_from_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    dropped: list[str] = []
+
+    async def put(_store: LargeWeightStore, _saved: Saved) -> str:
+        return "address"
+
+    async def drop(_store: LargeWeightStore, content: str) -> None:
+        dropped.append(content)
+
+    async def scenario(sim: Simulation) -> None:
+        one, two = await sim.node("a"), await sim.node("b")
+        records = RunStore(await open_bucket(two), "digits.learning", two.log)
+        async with CoordinatorFailover(one, "digits") as post:
+            await post.take()
+            sim.storage_faults(late_write=1.0, delay_s=(2.0, 2.0))
+            await post.save(large(1))
+            await sim.sleep(0.1)
+            sim.storage_faults()
+            sim.partition({"a"}, {"b", "broker"})
+            await sim.sleep(130.0)
+            (stored,) = await records.read()
+            await records.write(replace(stored, token=stored.token + 1))
+            sim.heal()
+            with pytest.raises(Conflict):
+                await post.finish(large(1))
+            assert stored.content == "address"
+            assert "address" not in dropped
+            await post._leave()
+
+    monkeypatch.setattr(LargeWeightStore, "put", put)
+    monkeypatch.setattr(LargeWeightStore, "drop", drop)
     Simulation(1).run(scenario)
