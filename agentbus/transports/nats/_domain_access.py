@@ -57,7 +57,7 @@ class DomainAccess:
 
     @property
     def clustered(self) -> bool:
-        """Whether the server belongs to a cluster or is a leaf node, so that it can be cut off from other servers."""
+        """Whether the server belongs to a cluster. A single server with an uplink does not."""
         return bool(self._links.info.get("cluster"))
 
     @property
