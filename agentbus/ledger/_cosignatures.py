@@ -44,12 +44,14 @@ class CosignatureCollector:
         witnessed: The newest checkpoint that enough witnesses have cosigned.
         refused: Witnesses that refuse this log, and why.
         missing: The witnesses that did not cosign in the last round.
+        fenced: The error with which the store has refused this writer for good, or None.
     """
 
     def __init__(self, log: Log, store: Files, witnesses: Mapping[str, Key], quorum: int, timeout_s: float) -> None:
         self.witnessed: Note | None = None
         self.refused: dict[str, Outcome] = {}
         self.missing = tuple(witnesses)
+        self.fenced: LedgerInvalid | None = None
         self._log = log
         self._store = store
         self._witnesses = dict(witnesses)
@@ -156,6 +158,7 @@ class CosignatureCollector:
                     self.witnessed = note
                 except Exception as error:  # The next round makes a new attempt.
                     ctx.log.error("a cosigned checkpoint was not stored", error=str(error))
+                    self.fenced = error if isinstance(error, LedgerInvalid) else None
             if enough or complete:
                 current.ended.set()
 

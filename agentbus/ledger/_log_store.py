@@ -6,16 +6,18 @@ A store holds files by path, and a journal of the records that are not yet in a 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from .._subjects import check_name
-from ..errors import Conflict, LedgerInvalid, NotConnected
+from ..errors import NotConnected, StorageFull
 from ..messaging._site_placement import hub_of
-from ..storage import Bucket, Put
+from ..storage import Bucket, Delete, Put
+from ..storage._key_value_bucket import FORGOTTEN_S
+from ..storage._store_access import entries_confirmed, read_confirmed
 from ..transports._interface import Transport
 from ..transports._stream_specs import REPLICAS, default
+from ._fenced_writer import FencedWriter
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 Batch = tuple[int, list[bytes]]
@@ -32,12 +34,12 @@ BESIDE = ".pb"
 """The ending of files that a log's writer stores beside the log. Their paths have the form ``FOLDER/NAME.KIND.pb``. The
 two dots keep them out of the listings that a bucket makes at each checkpoint."""
 FENCE = "fence"
-"""The key that names the only writer of a `FencedBucket`."""
+"""The key that every write of a log in a bucket replaces. See `FencedWriter`."""
 
 MAX_BYTES = default(1 << 30)
 """The default size of a log's bucket."""
-_AT_ONCE = 256
-"""The number of files in one commit of a bucket."""
+_IMMUTABLE = ("tile/", "attached/")
+"""The folders in which a path always has the same content, so that even a stale read of a file is right."""
 
 
 def attachment_path(digest: bytes) -> str:
@@ -120,8 +122,8 @@ class LogStore(Files, Protocol):
 class InBucket:
     """Stores a log in a key-value bucket on the broker. On NATS, JetStream provides the bucket.
 
-    If a second process writes to the same log, its first write of a record fails, because each record number can be
-    created only once.
+    If two processes have opened the same log, the first one that writes goes on, and all writes of the other one raise
+    `LedgerInvalid`. The same happens to a writer whose last write the broker has lost in a restore from a backup.
 
     Args:
         name: The bucket's name.
@@ -143,35 +145,55 @@ class InBucket:
         self._under = f"{check_name(under, 'token of keys')}." if under else ""
         self._replicas = replicas
         self._max_bytes = max_bytes
-        self._opened: Bucket | None = None
+        self._opened: tuple[Bucket, FencedWriter] | None = None
+        self._transport: Transport | None = None
 
     async def open(self, transport: Transport, realm: str) -> None:
         """Open the bucket with the agent's transport and realm."""
         hub = await hub_of(transport, realm)
-        self._opened = await Bucket.open(
+        bucket = await Bucket.open(
             transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes, site=hub
         )
-        self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # A full bundle must fit into one value.
+        if self._opened is None or transport is not self._transport:  # An open log must keep its fence.
+            self._opened, self._transport = (bucket, FencedWriter(bucket, self._under + FENCE)), transport
+        self.max_entry = min(MAX_ENTRY, bucket.max_value // WIDTH - 2)  # A full bundle must fit into one value.
 
     async def close(self) -> None:
         """Close the store."""
+        if self._opened is not None:
+            self._writer.ended = self._not_open()
         self._opened = None
+
+    async def _begin_writing(self) -> None:
+        bucket, self._writer.ended = self._bucket, self._not_open()
+        self._opened = bucket, FencedWriter(bucket, self._under + FENCE)
+        await self._writer.begin()
+
+    def _not_open(self) -> NotConnected:
+        return NotConnected(f"the bucket {self._name!r} is not open: host the agent that uses it")
 
     @property
     def _bucket(self) -> Bucket:
         if self._opened is None:
-            raise NotConnected(f"the bucket {self._name!r} is not open: host the agent that uses it")
-        return self._opened
+            raise self._not_open()
+        return self._opened[0]
+
+    @property
+    def _writer(self) -> FencedWriter:
+        if self._opened is None:
+            raise self._not_open()
+        return self._opened[1]
 
     async def read(self, path: str) -> bytes | None:
-        """Return the content of a file, or None if the file is missing."""
-        entry = await self._bucket.get(self._under + path)
-        return None if entry is None else entry.value
+        """Return the content of a file, or None if the file is missing. The result is never out of date."""
+        if path.startswith(_IMMUTABLE) and (entry := await self._bucket.get(self._under + path)):
+            return entry.value
+        return (await read_confirmed(self._bucket, self._under + path))[1]
 
     async def write(self, files: Sequence[File]) -> None:
         """Write or replace files in order. Each file is durable before the next is written. Raises `StorageFailed`."""
         for path, content in files:
-            await self._bucket.put(self._under + path, content)
+            await self._writer.write(Put(self._under + path, content))
 
     async def put(self, files: Sequence[File]) -> None:
         """Write or replace files, exactly as `write` does."""
@@ -183,16 +205,22 @@ class InBucket:
     async def remove(self, paths: Iterable[str]) -> None:
         """Delete files. Missing files are ignored."""
         for path in paths:
-            await self._bucket.purge(self._under + path)
+            try:
+                await self._writer.write(Delete(self._under + path, ttl_s=FORGOTTEN_S))
+            except StorageFull:  # A purge needs no room, but it cannot be fenced.
+                await self._bucket.purge(self._under + path)
 
     async def partials(self) -> list[str]:
         """Return the paths of all tiles and bundles that are not full."""
-        found = await self._bucket.keys(f"{self._under}*.*")  # Only the path of a partial tile contains a dot.
-        return [key.removeprefix(self._under) for key in found]
+        return await self._paths("*.*")  # Only the path of a partial tile contains a dot.
 
     async def beside(self, kind: str) -> list[str]:
         """Return the paths of the extra files that are stored with the log and end in ``.{kind}.pb``."""
-        return [key.removeprefix(self._under) for key in await self._bucket.keys(f"{self._under}*.{kind}{BESIDE}")]
+        return await self._paths(f"*.{kind}{BESIDE}")
+
+    async def _paths(self, pattern: str) -> list[str]:
+        found = await entries_confirmed(self._bucket, self._under + pattern)
+        return sorted(entry.key.removeprefix(self._under) for entry in found)
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
         """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
@@ -206,25 +234,17 @@ class InBucket:
             batch.append(entry)
             length += len(entry) + 2
         await self._create(begin, batch)
+        self._writer.created.clear()
 
     async def _create(self, first: int, entries: list[bytes]) -> None:
-        if not entries:
-            return
-        content = encode_bundle(entries)
-        path = f"{JOURNAL}{first:020}"
-        try:
-            await self._bucket.create(self._under + path, content)
-        except Conflict:
-            if await self.read(path) != content:  # Equal content comes from an earlier attempt of this call.
-                raise LedgerInvalid(
-                    f"record {first} already exists, so another process is writing this log", index=first
-                ) from None
+        if entries:  # The condition detects a writer of an earlier release, which does not use the fence.
+            await self._writer.write(Put(f"{self._under}{JOURNAL}{first:020}", encode_bundle(entries), 0))
 
     async def journal(self) -> list[Batch]:
         """Return the journal's batches of records in order."""
         batches: list[Batch] = []
         start = self._under + JOURNAL
-        for entry in await self._bucket.entries(f"{self._under}*"):
+        for entry in await entries_confirmed(self._bucket, f"{self._under}*"):
             if entry.key.startswith(start):
                 batches.append((int(entry.key.removeprefix(start)), decode_bundle(entry.value)))
         return sorted(batches)
@@ -244,47 +264,27 @@ class InBucket:
 class FencedBucket(InBucket):
     """An `InBucket` for writers that take turns. Opening it makes all further writes of earlier writers fail.
 
-    Creating each record once is not enough here, because a checkpoint removes the journal, and a writer that was paused
-    could then overwrite tiles. Each write is therefore committed together with a compare-and-set of one key.
-
     Args:
         store: The bucket's settings.
-        token: The fencing token of the writer's lease.
     """
 
-    def __init__(self, store: InBucket, token: int) -> None:
-        vars(self).update(vars(store))
-        self._token = str(token).encode()
-        self._revision = 0
-        self._writing = asyncio.Lock()
+    def __init__(self, store: InBucket) -> None:
+        vars(self).update(vars(store), _opened=None)
 
     async def open(self, transport: Transport, realm: str) -> None:
         """See `Files`."""
         await super().open(transport, realm)
-        self._revision = await self._bucket.put(self._under + FENCE, self._token)
+        await self._writer.begin(take_over=True)
 
-    async def write(self, files: Sequence[File]) -> None:
-        """See `Files`. Raises `LedgerInvalid` if another writer has opened the log."""
-        for path, content in files:
-            async with self._writing:
-                while not await self._commit(Put(self._under + path, content)):
-                    fence = await self._bucket.get(self._under + FENCE)
-                    if fence is None or fence.value != self._token:
-                        raise LedgerInvalid("another process has taken over this log")
-                    self._revision = fence.revision  # An earlier write succeeded, but its reply was lost.
+    async def confirm(self) -> None:
+        """Raise `LedgerInvalid` if another writer has opened the log."""
+        await self._writer.confirm()
 
-    async def _commit(self, change: Put) -> bool:
-        try:
-            self._revision, _ = await self._bucket.commit(
-                [Put(self._under + FENCE, self._token, self._revision), change]
-            )
-        except Conflict:
-            return False
-        return True
 
-    async def _create(self, first: int, entries: list[bytes]) -> None:
-        if entries:
-            await self.write([(f"{JOURNAL}{first:020}", encode_bundle(entries))])
+async def begin_writing(store: LogStore) -> None:
+    """Make sure that no late write of a dead process changes a log that this process is about to read and continue."""
+    if isinstance(store, InBucket) and not isinstance(store, FencedBucket):
+        await store._begin_writing()  # pyright: ignore[reportPrivateUsage]
 
 
 def place_in_realm(store: InBucket) -> tuple[str, str]:

@@ -15,7 +15,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from ..errors import AgentBusError, LedgerInvalid
-from ._log_store import CHECKPOINT, LogStore
+from ._log_store import CHECKPOINT, LogStore, begin_writing
 from ._merkle import EMPTY, Range, consistency_ranges, inclusion_ranges, perfect, range_hash, root_of
 from ._merkle_tiles import BUNDLE, WIDTH, Tail, TileAddress, decode_bundle, edge, hashes_in, place_of, tile_of
 from ._signed_checkpoints import Checkpoint, Note, open_checkpoint, sign
@@ -84,6 +84,7 @@ class Log:
         Raises:
             LedgerInvalid: The store holds another log, or is damaged.
         """
+        await begin_writing(self._store)
         # Step 1: load the tree of the newest checkpoint from the tiles at its right edge, or else from all records.
         content = await self._store.read(CHECKPOINT)
         size, root = 0, EMPTY

@@ -104,7 +104,7 @@ class LedgerConfig:
     whole: int = 32_768
     quorum: int = 0
     cosign_s: float = 2.0
-    append_s: float = 10.0
+    append_s: float = 30.0
     retry_s: float = 0.5
 
     def __post_init__(self) -> None:

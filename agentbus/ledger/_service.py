@@ -62,8 +62,8 @@ class Ledger(Agent):
     Attributes:
         log: The underlying `Log`.
         refused: Maps the name of each witness that refuses to cosign this log to the reason, an `Outcome`.
-        broken: None, unless another process has taken over the log. In that case, this attribute holds the error, and
-            the agent writes no more records.
+        broken: None, unless another process has taken over the log, or the broker has lost records in a restore. In
+            that case, this attribute holds the error, and the agent writes no more records.
 
     Raises:
         ConfigurationError: `config.quorum` exceeds the number of witnesses, or a witness's key is not of the kind
@@ -177,12 +177,14 @@ class Ledger(Agent):
             raise self._late() from None
 
     async def durable(self) -> None:
-        """Waits until all records so far are durable. Raises `DeadlineExceeded`."""
+        """Waits until all records so far are durable. Raises `DeadlineExceeded` or `LedgerInvalid`."""
         try:
             async with asyncio.timeout(self.config.append_s):
                 await self._present._intake.idle.wait()
         except TimeoutError:
             raise self._late() from None
+        if broken := self._present.broken:
+            raise broken
 
     async def cosigned(self, number: int) -> Note:
         """Return a checkpoint that includes record `number` and that enough witnesses have cosigned.
@@ -414,9 +416,10 @@ class Ledger(Agent):
 
     def _break(self, error: LedgerInvalid, batch: Sequence[Taken], ctx: Context) -> None:
         """Stop writing because another process has taken over the log. Further records raise an error."""
-        ctx.log.error("another process has taken over the log", error=str(error), records=len(batch) + self.waiting)
+        ctx.log.error("another process has taken over the log", error=str(error), records=self.waiting)
         self.broken = self._intake.shut = error
-        for _, written in batch:
+        self._intake.idle.set()
+        for _, written in (*batch, *self._intake.take(len(self._intake))):
             if written is not None and not written.done():
                 written.set_exception(error)
 
@@ -424,6 +427,8 @@ class Ledger(Agent):
 
     @every(CHECKPOINT_S)
     async def _seal(self, ctx: Context) -> None:
+        if self.broken:
+            return
         try:
             await self.log.seal()
         except AgentBusError as error:

@@ -6,6 +6,7 @@ everybody sees the same log.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Iterable
 from hashlib import sha256
@@ -85,21 +86,21 @@ class Witness(Agent):
     async def _begin(self, ctx: Context) -> None:
         await self._store.open(ctx.transport, ctx.realm)
         held: dict[str, CosignedCheckpoint] = {}
-        accused: dict[tuple[str, Outcome], int] = {}
-        for origin, key in self._logs.items():
-            content = await self._store.read(_path(origin))
+        kinds = [(origin, outcome) for origin in self._logs for outcome in _EVIDENCE]
+        # A read from a cluster can take a second, but concurrent reads wait together.
+        contents = await asyncio.gather(*(self._store.read(_path(origin)) for origin in self._logs))
+        counts = await asyncio.gather(*(self._read_evidence(*kind) for kind in kinds))
+        for (origin, key), content in zip(self._logs.items(), contents, strict=True):
             if content is not None:
                 note, checkpoint = open_checkpoint(content, key)
                 held[origin] = CosignedCheckpoint(checkpoint, bytes(Note(note.text, _by(note, key))))
                 self._cosigned[origin] = content
-            for outcome in _EVIDENCE:
-                accused[origin, outcome] = await self._read_evidence(origin, outcome)
-        self._machine = WitnessMachine(held, accused)
+        self._machine = WitnessMachine(held, dict(zip(kinds, counts, strict=True)))
 
     async def _read_evidence(self, origin: str, outcome: Outcome) -> int:
         for number in range(MAX_EVIDENCE):
             first = await self._store.read(_path(origin, outcome, number, "held"))
-            second = await self._store.read(_path(origin, outcome, number, "offered"))
+            second = first and await self._store.read(_path(origin, outcome, number, "offered"))
             if first is None or second is None:
                 return number
             self._evidence[origin, outcome, number] = Evidence(outcome, first, second)

@@ -7,6 +7,7 @@ accepted is remembered until after its deadline, so that submitting it again can
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from math import inf
 
@@ -54,10 +55,11 @@ class BallotBox:
 
     async def load(self) -> None:
         """Read the stored proposals. A damaged file is reported and left alone."""
-        for path in await self._store.beside(_KIND):
+        paths = await self._store.beside(_KIND)
+        for path, content in zip(paths, await asyncio.gather(*map(self._store.read, paths)), strict=True):
             proposal_id = path.rpartition("/")[2].partition(".")[0]
             try:
-                stored = ProposalWithVotes.FromString(await self._store.read(path) or b"")
+                stored = ProposalWithVotes.FromString(content or b"")
                 if stored.ended:
                     self.ended[proposal_id] = stored.ended, stored.proposal.deadline_us / 1e6
                     continue

@@ -104,17 +104,18 @@ class Clerk(Agent):
             raise LedgerInvalid("another clerk has taken over")
 
         try:
-            token = await self._stand_by(election, ctx)
-            await self._serve(await self._open(FencedBucket(store, token), ctx), watch_lease)
+            await self._stand_by(election, ctx)
+            await self._serve(await self._open(FencedBucket(store), ctx), watch_lease)
         finally:
             await election.end()
 
-    async def _stand_by(self, election: LeaderElection, ctx: Context) -> int:
-        """Wait for the lease, and return its token. Report when the lease cannot be reached."""
+    async def _stand_by(self, election: LeaderElection, ctx: Context) -> None:
+        """Wait for the lease. Report when the lease cannot be reached."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
-                    return await election.held()
+                    await election.held()
+                    return
             if election.trouble and election.trouble != self._trouble:
                 ctx.log.warning("the clerk cannot take its lease", error=election.trouble)
             self._trouble = election.trouble or STANDING_BY

@@ -13,6 +13,7 @@ from functools import partial
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, LedgerInvalid, PayloadTooLarge, Refused, StorageFull, Unauthorized
 from ..ledger import Folder, InBucket, Signer
+from ..ledger._log_store import FencedBucket
 from ._ballot_box import BallotBox
 from ._ballots import id_of
 from ._charter import Charter
@@ -132,10 +133,13 @@ class ClerkTerm:
             text = f"the clerk has no room for this request: {error}"
             # A voter keeps sending its vote until there is room.
             return ClerkReply(refused=True, reason=text) if action == "propose" else ClerkReply(unavailable=text)
-        except Refused as error:
-            return ClerkReply(refused=True, reason=str(error))
-        except Unauthorized as error:
-            return ClerkReply(unauthorized=True, reason=str(error))
+        except (Refused, Unauthorized) as error:
+            # A clerk that was replaced does not know the newest proposals and charters, but an outcome is final.
+            final = request.cast.id in self._log.sequence.numbers or request.cast.id in self._box.ended
+            if not final and isinstance(self._store, FencedBucket):
+                await self._store.confirm()
+            refused = isinstance(error, Refused)
+            return ClerkReply(refused=refused, unauthorized=not refused, reason=str(error))
 
     @property
     def trouble(self) -> str:

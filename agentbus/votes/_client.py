@@ -23,6 +23,7 @@ from ..errors import (
 )
 from ..messaging._serialization import serialize
 from ..security._nkeys import KeyPair
+from ..transports._stream_specs import STORAGE_S
 from ._ballots import MAX_PAYLOAD, Ballot, check_key_pair, id_of
 from ._charter import Charter, check_charter, check_successor, type_name_of
 from ._codec import (
@@ -41,8 +42,8 @@ T = TypeVar("T", bound=Message | Charter)
 
 TIMEOUT_S = 3.0
 """Seconds that the clerks have for one request."""
-TAKEOVER_S = 20.0
-"""Seconds within which a second clerk takes over."""
+TAKEOVER_S = STORAGE_S
+"""Seconds within which a second clerk takes over, or the clerk's store works again after an election."""
 RETRY_S = 0.25
 MAX_DEADLINE_S = 366 * 86_400.0
 
@@ -140,8 +141,8 @@ async def propose(
 
     Raises:
         Unauthorized: The key does not belong to a member, the charter is not in force, or the clerk's proof is invalid.
-        NoResponders: No clerk took the proposal within 20 s, or within `deadline_s` if that is shorter.
-        DeadlineExceeded: The outcome is still unknown 20 s after the deadline, because the clerk or too many witnesses
+        NoResponders: No clerk took the proposal within 30 s, or within `deadline_s` if that is shorter.
+        DeadlineExceeded: The outcome is still unknown 30 s after the deadline, because the clerk or too many witnesses
             are unavailable. If the proposal received enough votes in time, it takes effect once the clerk and enough
             witnesses are available again.
         Refused: The member already has 1,000 open proposals, or the clerk's store is full.

@@ -111,6 +111,8 @@ class DecisionLog:
                 before = self.cosigned
                 await self._log.seal()
                 await self._cosignatures.collect(ctx)
+                if self._cosignatures.fenced:
+                    raise self._cosignatures.fenced
                 if self.cosigned > before:
                     self.notify()
                     await announce(self.sequence.charter, ctx)

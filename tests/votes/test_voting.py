@@ -236,7 +236,7 @@ def test_open_proposals_and_votes_outlive_the_clerk(failure):
 @simulated
 async def test_a_former_writer_of_a_bucket_is_fenced_off(sim):
     node = await sim.node("hall")
-    old, new = (FencedBucket(InBucket("log"), token) for token in (1, 2))
+    old, new = (FencedBucket(InBucket("log")) for _ in range(2))
     await old.open(node.transport, "city")
     await old.write([("checkpoint", b"old")])
     await new.open(node.transport, "city")
@@ -301,6 +301,8 @@ async def test_a_voter_waits_for_a_missing_attachment(sim):
     await sim.sleep(30)
     assert member.seen == [(0, 0)]
     assert [(entry["level"], entry["number"]) for entry in logged(sim, "later decisions wait")] == [("error", 1)]
+    await store.close()  # The clerk has fenced the log's earlier writer.
+    await store.open(hall.transport, hall.subjects.realm)
     await store.write(files)
     assert (await propose(hall, CHARTER, Undo(), key=NORTH)).number == 3
     assert member.seen == [(0, 0), (1, 1), (2, 2)]
