@@ -50,6 +50,8 @@ ACCEPTED = {
 NEW_DEFAULTS = re.compile(
     r".*(Transport\.(ensure_stream|store|store_all|last|after|subjects|purge|follow|consume)|Bucket\.open|Journal)"
     r" timeout_s: default 5\.0 became 30\.0"
+    r"|.*EscrowClient timeout_s: default 15\.0 became 30\.0"
+    r"|.*LedgerConfig append_s: default 10\.0 became 30\.0"
     r"|.* replicas: default 1\.0 became 3\.0"
 )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ...errors import StorageFailed
 from ...messaging._site_placement import hub_transport
-from ...transports._interface import Transport
+from ...transports._interface import Transport, last_confirmed
 from ._codec import read_record
 from ._model import (
     HEAD,
@@ -28,7 +28,7 @@ from ._model import (
     malformed,
 )
 from ._transaction_rules import Posting, post
-from ._writer import open_ledger
+from ._writer import fetch, open_ledger
 
 QUIET_S = 1.0
 """Seconds without a message after which the auditor checks whether the stream has more."""
@@ -185,10 +185,18 @@ async def audit(
     everything = f"$KV.{bucket.name}.>"
     try:
         async with asyncio.timeout(timeout_s), bucket.watch(after=0) as changes:
-            while (last := await transport.last(bucket.stream, everything)) is not None and seen < last.sequence:
-                while seen < last.sequence and (entry := await changes.next(timeout_s=QUIET_S)) is not None:
+            # Every commit ends with the head. The lease is renewed all the time, so it cannot mark the end.
+            last = await last_confirmed(transport, bucket.stream, everything)
+            end = last.sequence if last else 0
+            while seen < end:
+                while seen < end and (entry := await changes.next(timeout_s=QUIET_S)) is not None:
                     auditor.read(entry.key, entry.value, deleted=entry.deleted)
                     seen = entry.revision
+                if seen >= end:
+                    end, _ = await fetch(bucket, HEAD, confirmed=True)
+                else:  # the awaited message may have been removed
+                    last = await last_confirmed(transport, bucket.stream, everything)
+                    end = last.sequence if last else 0
     except TimeoutError:
         raise StorageFailed(
             f"ledger {ledger!r} could not be read to its end in {timeout_s:g} s. Stop its writers during the audit"

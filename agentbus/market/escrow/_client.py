@@ -26,6 +26,7 @@ from ...errors import (
     TooFewReplies,
 )
 from ...messaging._site_placement import hub_storage_hint
+from ...transports._stream_specs import STORAGE_S
 from .._model import Reason, Refusal
 from ._codec import (
     EscrowAnswer,
@@ -58,6 +59,8 @@ R = TypeVar("R", bound=Message)
 PAUSE_S = 0.02
 """The first pause before a retry. It doubles up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 0.25
+CONFIRM_S = 1.5
+"""Seconds that are added to each attempt of a query, for the confirmed read."""
 
 
 class EscrowClient:
@@ -78,17 +81,19 @@ class EscrowClient:
         speaker: The `Context` or `Node` on whose behalf the client sends its requests.
         ledger: The name of the ledger.
         timeout_s: The timeout of a call, including all attempts.
-        attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt.
+        attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt. A query gets 1.5 s more,
+            because a majority of the broker's servers must confirm its answer.
     """
 
     def __init__(
-        self, speaker: Speaker, ledger: str = "escrow", *, timeout_s: float = 15.0, attempt_s: float = 0.5
+        self, speaker: Speaker, ledger: str = "escrow", *, timeout_s: float = STORAGE_S, attempt_s: float = 0.5
     ) -> None:
         self.ledger = ledger
         self.timeout_s = number("timeout_s", timeout_s)
         self.attempt_s = number("attempt_s", attempt_s)
         self._speaker = speaker
         self._writer = ""
+        self._failing = ""  # a writer that has reported that it cannot commit
         self._finding = asyncio.Lock()
 
     # -- moving money ----------------------------------------------------------------------------------------------
@@ -211,29 +216,38 @@ class EscrowClient:
         """Send a request to the writer, and retry until it answers or the timeout ends."""
         time = asyncio.get_running_loop().time
         deadline, why = time() + self.timeout_s, "the timeout expired"
-        retries, timeouts, answered = 0, 0, False
+        retries, timeouts, reported = 0, 0, ""
+        query = isinstance(question, EscrowQuery)
         while (left := deadline - time()) > 0:
-            writer, attempt_s = self._writer, backoff_s(timeouts, self.attempt_s)
+            writer, attempt_s = self._writer, min(left, backoff_s(timeouts, self.attempt_s) + query * CONFIRM_S)
             try:
+                if query and retries:  # every host can answer, and the writer may be cut off from the majority
+                    replies = await self._speaker.gather(question, kind, timeout_s=attempt_s, at_least=1, at_most=1)
+                    return replies[0].message
                 writer = writer or await self._find(min(left, self.attempt_s))
                 reply = await self._speaker.request(question, kind, to=writer, timeout_s=min(left, attempt_s))
             except (NoResponders, DeadlineExceeded, Busy, NotConnected, StorageFailed, TooFewReplies) as error:
-                if isinstance(error, DeadlineExceeded):
+                if isinstance(error, DeadlineExceeded) or (query and isinstance(error, TooFewReplies)):
                     timeouts += 1  # do not flood an overloaded writer with retries
-                answered, why, other = False, f"{type(error).__name__}: {error}", ""
+                why, other = f"{type(error).__name__}: {error}", ""
+                errors = error.failures.values() if isinstance(error, TooFewReplies) else [error]
+                reported = next((str(each) for each in errors if isinstance(each, StorageFailed)), reported)
             else:
                 if not isinstance(reply, EscrowReply) or not reply.HasField("again"):
+                    self._failing = ""
                     return reply
-                answered, why, other = True, reply.again.why, reply.again.writer
+                reported, other = reply.again.why, reply.again.writer
+                self._failing = writer if other == writer else self._failing
             if self._writer == writer:  # no other call has found a new writer meanwhile
                 self._writer = other if other != writer else ""
             await asyncio.sleep(max(0.0, min(backoff_s(retries, PAUSE_S, LONGEST_PAUSE_S), deadline - time())))
             retries += 1
         remedy = "repeat the call with the same id"
-        if not answered:
+        if not reported:
             remedy = f"check that an EscrowLedger of that name is hosted in this realm, then {remedy}"
         if transport := getattr(self._speaker, "transport", None):
             remedy += hub_storage_hint(transport)
+        why = reported or why
         raise DeadlineExceeded(f"ledger {self.ledger!r}: no answer to {what} in {self.timeout_s:g} s ({why}): {remedy}")
 
     async def _find(self, timeout_s: float) -> str:
@@ -241,10 +255,12 @@ class EscrowClient:
         async with self._finding:
             if not self._writer:
                 question = EscrowWriterRequest(ledger=self.ledger)
+                # A writer that is cut off from the majority still names itself, so the client waits for all hosts.
                 replies = await self._speaker.gather(
-                    question, EscrowWriterReply, timeout_s=timeout_s, at_least=1, at_most=1
+                    question, EscrowWriterReply, timeout_s=timeout_s, at_least=1, at_most=None if self._failing else 1
                 )
-                self._writer = replies[0].message.writer
+                names = [reply.message.writer for reply in replies]
+                self._writer = next((name for name in names if name not in ("", self._failing)), names[0])
             if not self._writer:
                 raise NoResponders(f"ledger {self.ledger!r} has no writer at the moment")
             return self._writer

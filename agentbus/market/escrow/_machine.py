@@ -13,8 +13,9 @@ Invariants:
   be stale. A repeated transaction is answered with its original receipt.
 * Before a refusal, the writer checks whether the transaction was already executed, because a refused agent may retry
   under another id. Of two attempts at one transaction, the earlier is decided first.
-* After a conflict or an unacknowledged commit, all records except receipts are read again. After a conflict, the writer
-  also checks whether the batch's transactions were executed.
+* A commit validates only the records that it changes, so a refusal needs a confirmed read of the records behind it.
+* After a conflict or a failed operation, all records except receipts are read again. After a conflict, the writer also
+  checks whether the batch's transactions were executed.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from itertools import islice
 
 from .._model import Reason, Refusal, Tick
 from ._model import (
@@ -77,7 +79,7 @@ class Conflicted:
 
 @dataclass(frozen=True, slots=True)
 class Unanswered:
-    """The operation was not done, or its outcome is unknown."""
+    """A read has failed, or the store has refused a commit for another reason than a conflict or a lack of room."""
 
     why: str
 
@@ -94,9 +96,10 @@ Event = Submit | Tick | Fetched | Committed | Conflicted | Full | Unanswered
 
 @dataclass(frozen=True, slots=True)
 class FetchRecords:
-    """Read these keys from the store, and answer with `Fetched` or `Unanswered`."""
+    """Read these keys from the store, and answer with `Fetched` or `Unanswered`. A `confirmed` read is never stale."""
 
     keys: tuple[str, ...]
+    confirmed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +175,7 @@ class LedgerMachine:
         self._issuer = Account(name=issuer, owner=issuer, issuer=True)
         self._queue: dict[int, _QueuedCommand] = {}
         self._known: OrderedDict[str, tuple[int, Record | None]] = OrderedDict()
+        self._unconfirmed: set[str] = set()  # the known records that may come from a stale read
         self._staged: dict[str, Record] = {}
         self._batch: list[tuple[_QueuedCommand, Receipt | Refusal]] = []
         self._asked: FetchRecords | Commit | None = None
@@ -201,6 +205,10 @@ class LedgerMachine:
             case Tick():
                 return self._go(now)
             case Fetched():
+                if isinstance(self._asked, FetchRecords) and self._asked.confirmed:
+                    self._unconfirmed.difference_update(event.found)
+                else:
+                    self._unconfirmed.update(event.found)
                 self._asked = None
                 self._known.update(event.found)
                 return self._go(now)
@@ -238,8 +246,8 @@ class LedgerMachine:
         if head is not None and (head.token > self.token or (head.token == self.token and head.writer != self.writer)):
             return self._depose(f"{head.writer} writes the ledger, with token {head.token}")
         # Step 2: read what the waiting commands need.
-        if missing := self._missing():
-            return [self._ask(FetchRecords(tuple(missing)))]
+        if (fetch := self._missing()).keys:
+            return [self._ask(fetch)]
         # Step 3: post them, and commit. A new writer commits its first batch even if it is empty: the new head ends the
         # writer before it.
         effects = self._stage(now)
@@ -253,15 +261,16 @@ class LedgerMachine:
         head = self.head
         return head is not None and head.token == self.token
 
-    def _missing(self) -> list[str]:
-        """The keys to read before the next batch can be posted."""
+    def _missing(self) -> FetchRecords:
+        """The read that is needed before the next batch can be posted."""
         missing: dict[str, None] = {}
-        records = 1
-        for pending in self._queue.values():
-            if (records := records + 1) > self.config.batch:
-                break
-            missing.update(dict.fromkeys(key for key in self._keys(pending) if key not in self._known))
-        return list(missing)
+        confirmed = False
+        for pending in islice(self._queue.values(), self.config.batch - 1):
+            known = self._is_confirmed if pending.doubted else self._knows
+            if keys := [key for key in self._keys(pending) if not known(key)]:
+                missing.update(dict.fromkeys(keys))
+                confirmed = confirmed or pending.doubted
+        return FetchRecords(tuple(missing), confirmed)
 
     def _keys(self, pending: _QueuedCommand) -> list[str]:
         """The keys to read before a command can be posted."""
@@ -276,7 +285,8 @@ class LedgerMachine:
     def _stage(self, now: float) -> list[Effect]:
         """Post waiting commands in order until the batch is full, and answer repeated ones.
 
-        A command that would be refused waits for a lookup of its transaction id. Other commands do not wait for it.
+        A command that would be refused waits for a confirmed read of its transaction id and its records. Other
+        commands do not wait for it.
         """
         effects: list[Effect] = []
         doubted: dict[int, _QueuedCommand] = {}
@@ -292,7 +302,7 @@ class LedgerMachine:
             before = self._find(key)
             if before is None:
                 outcome = self._post(submit, key, now)
-                if isinstance(outcome, Refusal) and not self._knows(key):
+                if isinstance(outcome, Refusal) and not all(map(self._is_confirmed, [key, *self._keys(pending)])):
                     pending.doubted = True
                     doubted[ticket] = pending
                 else:
@@ -345,8 +355,9 @@ class LedgerMachine:
         for change, revision in zip(self._asked.changes, revisions, strict=True):
             self._known[change.key] = (revision, change.record)
             self._known.move_to_end(change.key)
+            self._unconfirmed.discard(change.key)
         while len(self._known) > self.config.remember and next(iter(self._known)) != HEAD:
-            self._known.popitem(last=False)
+            self._unconfirmed.discard(self._known.popitem(last=False)[0])
         batch, self._batch, self._asked = self._batch, [], None
         self._staged.clear()
         return [CommandOutcome(pending.submit.ticket, outcome) for pending, outcome in batch]
@@ -360,7 +371,7 @@ class LedgerMachine:
         self._forget()
 
     def _unanswered(self, why: str) -> list[Effect]:
-        # An unacknowledged commit affects only its own commands. A failed read blocks all waiting commands.
+        # A failed commit affects only its own commands. A failed read blocks all waiting commands.
         failed = [pending for pending, _ in self._batch] or list(self._queue.values())
         for pending in failed:
             self._queue.pop(pending.submit.ticket, None)
@@ -381,6 +392,7 @@ class LedgerMachine:
     def _forget(self) -> None:
         """Forgets all records but receipts, because another writer may have changed them."""
         self._known = OrderedDict(item for item in self._known.items() if isinstance(item[1][1], Receipt))
+        self._unconfirmed.clear()
         self._staged.clear()
         self._batch.clear()
         self._asked = None
@@ -394,6 +406,10 @@ class LedgerMachine:
 
     def _knows(self, key: str) -> bool:
         return key in self._staged or key in self._known
+
+    def _is_confirmed(self, key: str) -> bool:
+        """Whether a record is known to be current, provided that the next commit succeeds."""
+        return key in self._staged or (key in self._known and key not in self._unconfirmed)
 
     def _find(self, key: str) -> Record | None:
         if key in self._staged:

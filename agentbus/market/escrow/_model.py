@@ -41,8 +41,8 @@ class EscrowConfig:
             transaction, the commit fails, and the writer must read the records for all commands in that batch again.
             The writer also looks up a transaction before it refuses the command, in case the transaction was already
             executed.
-        commit_s: The timeout of one commit or read on the broker. After a timeout, `EscrowClient` retries the affected
-            commands. This can happen while a broker cluster elects a leader, which takes up to 10 s.
+        commit_s: The timeout of one attempt to commit or read. After a timeout, the writer repeats the commit, and
+            `EscrowClient` retries the affected commands. This can happen while a broker cluster elects a leader.
         replicas: The number of copies of the ledger in a cluster.
         max_bytes: The maximum size of the ledger, or -1 for no limit. Each transfer permanently takes about 320 bytes.
             A full ledger refuses all changes.

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import ClassVar
 
 from ..._subjects import check_name
@@ -117,7 +118,7 @@ class EscrowLedger(Agent):
             try:
                 await self._bucket.create(HEAD, write_record(head, self.ledger))
             except Conflict:
-                _, head = await fetch(self._bucket, HEAD)
+                _, head = await fetch(self._bucket, HEAD, confirmed=True)
             except Unauthorized:
                 head = None  # this agent cannot get the lease either, which is reported
         if isinstance(head, Head) and head.issuer != self.issuer:
@@ -231,7 +232,7 @@ class EscrowLedger(Agent):
             return EscrowReply(again=EscrowAgain(writer=self._writer_name(ctx), why=str(error)))
         return to_reply(outcome, self.ledger)
 
-    @rpc(EscrowQuery, EscrowAnswer, concurrency=64)
+    @rpc(EscrowQuery, EscrowAnswer, concurrency=1_024)
     async def _look_up(self, query: EscrowQuery, ctx: Context) -> EscrowAnswer:
         self._check(query.ledger)
         assert self._bucket is not None
@@ -246,7 +247,10 @@ class EscrowLedger(Agent):
                 raise Refused("the query must name an account, a hold or a transaction")
         if not is_name(key.partition(".")[2]):
             return to_answer(None, self.ledger)  # an invalid key: the store would raise
-        _, record = await fetch(self._bucket, key)
+        read = partial(fetch, self._bucket, key, timeout_s=self.config.commit_s)
+        _, record = await read() if query.transaction else (0, None)
+        if record is None:  # only a receipt never changes, so only a receipt may come from a stale read
+            _, record = await read(confirmed=True)
         if record is None and key == account_key(self.issuer):
             record = Account(name=self.issuer, owner=self.issuer, issuer=True)
         return to_answer(record, self.ledger)

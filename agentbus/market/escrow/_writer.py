@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import count
 
 from structlog.typing import FilteringBoundLogger
 
 from ...errors import AgentBusError, Busy, Closed, Conflict, StorageFailed, StorageFull
 from ...storage import Bucket, Put
+from ...storage._pending_write import OutcomeUnknown
+from ...storage._store_access import backend_of, pending_write
 from ...transports._interface import Transport
 from .._model import Refusal, Tick
 from ._codec import read_record, write_record
@@ -38,26 +41,29 @@ from ._model import ROOM, Command, EscrowConfig, Receipt, Record
 
 async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: EscrowConfig) -> Bucket:
     """Open or create the ledger's bucket. Raises `StorageFailed`, `NotConnected`."""
-    return await Bucket.open(
-        transport,
-        f"escrow-{ledger}",
-        realm=realm,
-        replicas=config.replicas,
-        max_bytes=config.max_bytes,
-        timeout_s=config.commit_s,
-    )
+    name = f"escrow-{ledger}"
+    return await Bucket.open(transport, name, realm=realm, replicas=config.replicas, max_bytes=config.max_bytes)
 
 
-async def fetch(bucket: Bucket, key: str) -> tuple[int, Record | None]:
+async def fetch(
+    bucket: Bucket, key: str, *, confirmed: bool = False, timeout_s: float | None = None
+) -> tuple[int, Record | None]:
     """Return the revision of a key (0 if it was never written) and its record. Raises `StorageFailed`."""
-    entry = await bucket.get(key)
-    if entry is None:
-        return await bucket.revision(key), None  # the next write must expect a deletion's revision
-    return entry.revision, read_record(key, entry.value)
+    try:
+        async with asyncio.timeout(timeout_s):
+            found = await backend_of(bucket).latest(key, confirmed=confirmed)
+    except TimeoutError:
+        remedy = bucket.uplink_hint or "Check the broker's servers."
+        raise StorageFailed(f"the ledger's store did not answer a read in {timeout_s:g} s. {remedy}") from None
+    if found is None:
+        return 0, None
+    return found.entry.revision, None if found.entry.deleted else read_record(key, found.entry.value)
 
 
 READS = 64
 """Records that are read at once."""
+CONFIRMED_READS = 512
+"""The same for confirmed reads, which can take a second but wait together."""
 CONFLICT_S = 0.01
 """Seconds before the books are read again after a conflict."""
 RETRY_S = 0.25
@@ -94,6 +100,7 @@ class EscrowWriter:
         self._waiting: dict[int, asyncio.Future[Outcome]] = {}
         self._wake = asyncio.Event()
         self._over = ""
+        self._outage = ""  # the last error of a commit that is still being repeated
 
     @property
     def over(self) -> bool:
@@ -111,6 +118,8 @@ class EscrowWriter:
         """
         if self._over:
             raise Busy(self._over)
+        if self._outage:
+            raise StorageFailed(self._outage)
         ticket = next(self._tickets)
         future = self._waiting[ticket] = asyncio.get_running_loop().create_future()
         submit = Submit(ticket=ticket, transaction=transaction, by=by, command=command)
@@ -136,9 +145,12 @@ class EscrowWriter:
             why = "the transport was closed"
         finally:
             self._over = f"{why}. Repeat the call with the same id"
-            for future in self._waiting.values():
-                if not future.done():
-                    future.set_exception(StorageFailed(self._over))
+            self._fail_waiting(self._over)
+
+    def _fail_waiting(self, why: str) -> None:
+        for ticket in list(self._waiting):
+            if (future := self._take(ticket)) is not None:
+                future.set_exception(StorageFailed(why))
 
     def _carry_out(self, effects: Sequence[Effect]) -> FetchRecords | Commit | None:
         """Answers waiting calls; returns the next operation for the store."""
@@ -166,12 +178,9 @@ class EscrowWriter:
     async def _ask(self, effect: FetchRecords | Commit) -> Event:
         try:
             if isinstance(effect, FetchRecords):
-                return Fetched(await self._fetch(effect.keys))
-            puts = [
-                Put(change.key, write_record(change.record, self._ledger), change.expected) for change in effect.changes
-            ]
-            return Committed(await self._bucket.commit(puts))
-        except Conflict:
+                return Fetched(await self._fetch(effect))
+            return Committed(await self._commit(effect))
+        except (Conflict, OutcomeUnknown):  # neither can be stored later, and the machine looks up the transactions
             await asyncio.sleep(CONFLICT_S)
             return Conflicted()
         except Closed:
@@ -185,11 +194,33 @@ class EscrowWriter:
             await asyncio.sleep(RETRY_S)
             return Unanswered(str(error))
 
-    async def _fetch(self, keys: Sequence[str]) -> dict[str, tuple[int, Record | None]]:
+    async def _commit(self, commit: Commit) -> tuple[int, ...]:
+        """Repeat a commit until it is stored or refused. Meanwhile, callers receive the error of the last attempt."""
+        puts = (
+            Put(change.key, write_record(change.record, self._ledger), change.expected) for change in commit.changes
+        )
+        write = pending_write(self._bucket, *puts)
+        try:
+            while True:
+                try:
+                    return await write.send(timeout_s=self._machine.config.commit_s)
+                except AgentBusError as error:
+                    if not write.undecided or isinstance(error, Closed):
+                        raise
+                    self._logger.warning("ledger waits for its store", ledger=self._ledger, error=str(error))
+                    self._outage = str(error)
+                    self._fail_waiting(self._outage)
+                await asyncio.sleep(RETRY_S)
+        finally:
+            self._outage = ""
+
+    async def _fetch(self, effect: FetchRecords) -> dict[str, tuple[int, Record | None]]:
         found: dict[str, tuple[int, Record | None]] = {}
-        for first in range(0, len(keys), READS):
-            some = keys[first : first + READS]
-            read = await asyncio.gather(*(fetch(self._bucket, key) for key in some), return_exceptions=True)
+        one = partial(fetch, self._bucket, confirmed=effect.confirmed, timeout_s=self._machine.config.commit_s)
+        at_once = CONFIRMED_READS if effect.confirmed else READS
+        for first in range(0, len(effect.keys), at_once):
+            some = effect.keys[first : first + at_once]
+            read = await asyncio.gather(*map(one, some), return_exceptions=True)
             for key, each in zip(some, read, strict=True):
                 if isinstance(each, BaseException):
                     raise each

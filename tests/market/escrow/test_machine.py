@@ -194,7 +194,7 @@ def test_a_look_is_taken_at_what_would_be_refused_and_holds_up_nothing_else() ->
     books = funded()
     tickets = [books.submit("alice", f"t{number}", pay(1 if number % 3 else 1_000)) for number in range(90)]
     look = books.note(books.machine.handle(books.store.commit(books.prepare()), books.now))
-    assert look == FetchRecords(tuple(transaction_key(f"t{number}") for number in range(0, 90, 3)))
+    assert look == FetchRecords(tuple(transaction_key(f"t{number}") for number in range(0, 90, 3)), confirmed=True)
     assert [ticket in books.outcomes for ticket in tickets] == [number % 3 != 0 for number in range(90)]
     books.run(look)
     assert all(isinstance(books.outcomes[ticket], Refusal) for ticket in tickets[::3])
