@@ -65,17 +65,17 @@ class FencedWriter:
         if self.ended:
             raise self.ended
 
-    async def write(self, change: Put | Delete) -> None:
-        """Store a change. Raises `LedgerInvalid` if this writer is fenced, and the errors of `PendingWrite.send`."""
+    async def write(self, *changes: Put | Delete) -> None:
+        """Commit changes. Raises `LedgerInvalid` if this writer is fenced, and the errors of `PendingWrite.send`."""
         async with self._writing:
             if self._pending is not None and not self.ended:
                 with suppress(OutcomeUnknown, *REFUSALS):  # Its caller has had an error, and repeats the call.
                     await self._send(self._pending)
-            while change not in self.created:
+            while changes[-1] not in self.created:
                 if self.ended:
                     raise self.ended
                 guard = [Put(self._key, self._new_value(), self._fence[0])] if self._fence else []
-                if await self._send(pending_write(self._bucket, *guard, change)):
+                if await self._send(pending_write(self._bucket, *guard, *changes)):
                     return
 
     async def _send(self, write: PendingWrite) -> bool:

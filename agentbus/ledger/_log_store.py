@@ -38,6 +38,8 @@ FENCE = "fence"
 
 MAX_BYTES = default(1 << 30)
 """The default size of a log's bucket."""
+_AT_ONCE = 32
+"""The number of files in one commit. A commit takes much longer than a single write, because the broker stages it."""
 _IMMUTABLE = ("tile/", "attached/")
 """The folders in which a path always has the same content, so that even a stale read of a file is right."""
 
@@ -196,19 +198,24 @@ class InBucket:
             await self._writer.write(Put(self._under + path, content))
 
     async def put(self, files: Sequence[File]) -> None:
-        """Write or replace files, exactly as `write` does."""
-        await self.write(files)
+        """Write or replace files. They are durable when the call returns."""
+        await self._commit([Put(self._under + path, content) for path, content in dict(files).items()])
+
+    async def _commit(self, changes: Sequence[Put | Delete]) -> None:
+        for first in range(0, len(changes), _AT_ONCE):
+            await self._writer.write(*changes[first : first + _AT_ONCE])
 
     async def settle(self) -> None:
         """Do nothing, because `put` already makes each file durable."""
 
     async def remove(self, paths: Iterable[str]) -> None:
         """Delete files. Missing files are ignored."""
-        for path in paths:
-            try:
-                await self._writer.write(Delete(self._under + path, ttl_s=FORGOTTEN_S))
-            except StorageFull:  # A purge needs no room, but it cannot be fenced.
-                await self._bucket.purge(self._under + path)
+        keys = sorted({self._under + path for path in paths})
+        try:
+            await self._commit([Delete(key, ttl_s=FORGOTTEN_S) for key in keys])
+        except StorageFull:  # A purge needs no room, but it cannot be fenced.
+            for key in keys:
+                await self._bucket.purge(key)
 
     async def partials(self) -> list[str]:
         """Return the paths of all tiles and bundles that are not full."""
