@@ -25,7 +25,8 @@ from ..transports._interface import (
 )
 from ..transports._stream_specs import FOREVER, ONE, REPLICAS, STORAGE_S, default
 from ._bucket_placement import transport_for
-from ._bucket_stream import OPERATION, BucketStream  # noqa: F401 - a release has exported OPERATION from here
+from ._bucket_stream import OPERATION as OPERATION  # noqa: PLC0414 - a release has exported it from here
+from ._bucket_stream import BucketStream
 from ._change_watcher import Watch
 from ._pending_write import PendingWrite
 from ._store_interface import Delete, Entry, Put
