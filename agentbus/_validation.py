@@ -48,9 +48,13 @@ def is_time(seconds: float) -> bool:
     return first < seconds < last or first < seconds / 1000 < last
 
 
+class Lifetime(float):
+    """A number of seconds that agentbus has checked or computed, and that is therefore never a timestamp."""
+
+
 def check_duration(name: str, seconds: float) -> None:
     """Raise `ConfigurationError` if a duration looks like a timestamp."""
-    if is_time(seconds):
+    if is_time(seconds) and not isinstance(seconds, Lifetime):
         raise ConfigurationError(
             f"{name}={seconds!r} is a timestamp, not a duration. Give the number of seconds from now."
         )
