@@ -97,6 +97,7 @@ class Watch:
             return None
 
     async def _begin(self) -> None:
+        self._pause()
         self._full = False
         self._consumption = await self._transport.follow(
             self._stream, (self._subject,), self._take, after=self._after, timeout_s=self._timeout_s

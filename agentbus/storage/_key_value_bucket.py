@@ -10,11 +10,19 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from .._subjects import check_name
 from ..errors import ConfigurationError, Conflict, StorageFailed
 from ..transports._domains import storage_timeout_s, uplink_hint
-from ..transports._interface import ConfirmedReading, RestrictedTransport, StreamLimits, StreamSpec, Transport
+from ..transports._interface import (
+    ConfirmedReading,
+    RestrictedTransport,
+    StreamLimits,
+    StreamSpec,
+    Transport,
+    last_confirmed,
+)
 from ..transports._stream_specs import FOREVER, ONE, REPLICAS, STORAGE_S, default
 from ._bucket_placement import transport_for
 from ._bucket_stream import OPERATION, BucketStream  # noqa: F401 - a release has exported OPERATION from here
@@ -229,11 +237,15 @@ class Bucket:
 
     async def entries(self, pattern: str = ">") -> tuple[Entry, ...]:
         """See `Store.entries`."""
+        return await self._entries(pattern, confirmed=False)
+
+    async def _entries(self, pattern: str, *, confirmed: bool) -> tuple[Entry, ...]:
+        last = partial(last_confirmed, self._transport) if confirmed else self._transport.last
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         subject = self._backend.pattern(pattern)
         found: dict[str, Entry] = {}
         async with self.watch(pattern) as changes:
-            while (newest := await self._transport.last(self.stream, subject, timeout_s=self._timeout_s)) is not None:
+            while (newest := await last(self.stream, subject, timeout_s=self._timeout_s)) is not None:
                 if await _reached(changes, newest.sequence, found):
                     break
                 if asyncio.get_running_loop().time() >= deadline:
@@ -241,6 +253,8 @@ class Bucket:
                         f"bucket {self.name}: the entries of {pattern!r} did not all arrive within "
                         f"{self._timeout_s:g} s"
                     )
+                # The watch may be served by a replica that is cut off. A new one is placed on a random replica.
+                await changes._begin()  # pyright: ignore[reportPrivateUsage]
         return tuple(sorted((e for e in found.values() if not e.deleted), key=lambda entry: entry.revision))
 
     async def keys(self, pattern: str = ">") -> tuple[str, ...]:

@@ -30,6 +30,11 @@ async def read_confirmed(store: Store, key: str) -> tuple[int, bytes | None]:
     return found.entry.revision, None if found.entry.deleted else found.entry.value
 
 
+async def entries_confirmed(bucket: Bucket, pattern: str) -> tuple[Entry, ...]:
+    """Like `Bucket.entries`, but the result includes every write that was acknowledged before the call."""
+    return await bucket._entries(pattern, confirmed=True)  # pyright: ignore[reportPrivateUsage]
+
+
 class _OwnStore:
     """Implements `Backend` for a user's own `Store`, which has no ids, and whose reads must see every write."""
 
