@@ -30,6 +30,12 @@ async def read_confirmed(store: Store, key: str) -> tuple[int, bytes | None]:
     return found.entry.revision, None if found.entry.deleted else found.entry.value
 
 
+async def get_confirmed(store: Store, key: str) -> Entry | None:
+    """Like ``Bucket.get(key, confirmed=True)``, but also for custom transports, whose reads must never be stale."""
+    revision, value = await read_confirmed(store, key)
+    return None if value is None else Entry(key=key, value=value, revision=revision)
+
+
 async def entries_confirmed(bucket: Bucket, pattern: str) -> tuple[Entry, ...]:
     """Like `Bucket.entries`, but the result includes every write that was acknowledged before the call."""
     return await bucket._entries(pattern, confirmed=True)  # pyright: ignore[reportPrivateUsage]
