@@ -7,22 +7,16 @@ from functools import partial
 from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
 from ...messaging._sending_port import Port
+from ...transports._stream_specs import STORAGE_S
 from ._codec import CancelTurn, TurnCancelled
-from ._journal_store import JournalStore
-from ._journal_writer import key_of
-from ._model import missing
+from ._journal_store import JournalStore, agent_of
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     """See `Node.cancel`."""
     found = await in_loop(port, partial(_agent_of, port, turn))
-    await speaker.request(CancelTurn(id=turn), TurnCancelled, to=found)
+    await speaker.request(CancelTurn(id=turn), TurnCancelled, to=found, timeout_s=STORAGE_S)
 
 
 async def _agent_of(port: Port, turn: str) -> str:
-    """Return the name of the agent that runs a turn. Raises `TurnNotFound`."""
-    bucket = await port.bus.shared(JournalStore).bucket()
-    keys = await bucket.keys(f"{key_of('*', turn)}.0")
-    if not keys:
-        raise missing(turn)
-    return keys[0].partition(".")[0]
+    return await agent_of(await port.bus.shared(JournalStore).bucket(), turn)

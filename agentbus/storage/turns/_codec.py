@@ -11,7 +11,16 @@ from google.protobuf.message import DecodeError, Message
 from ...errors import AgentBusError, CheckpointInvalid, revive
 from ...messaging._serialization import full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
-from ...wire.v1.turns_pb2 import CancelTurn, JoinTurn, StepOutcome, TurnAsked, TurnCancelled, TurnJoined, TurnRecord
+from ...wire.v1.turns_pb2 import (
+    CancelTurn,
+    JoinTurn,
+    StepOutcome,
+    TurnAsked,
+    TurnCancelled,
+    TurnJoined,
+    TurnRecord,
+    WithdrawTurn,
+)
 from ._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
 
 __all__ = [
@@ -21,6 +30,7 @@ __all__ = [
     "TurnAsked",
     "TurnCancelled",
     "TurnJoined",
+    "WithdrawTurn",
     "decode",
     "decode_outcome",
     "encode",

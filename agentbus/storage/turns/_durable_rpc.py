@@ -2,13 +2,17 @@
 
 An `@rpc` stores the request and streams the reply from the turn's journal. A durable `@on` runs the turn. All nodes
 that host the agent therefore share its turns.
+
+One write accepts a turn, which is the durable event. The journal's first value precedes the event, but promises
+nothing. If the caller does not learn whether the event was stored, it withdraws the turn. Either the withdrawal or a
+claim is stored, so the caller receives either the reply or an error that allows it to send the request again.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
@@ -18,13 +22,14 @@ from ...agents._behavior_collection import Answer, Rpc, add
 from ...agents._behavior_specs import AT_ONCE, Backoff, OnSpec, RpcSpec
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
+from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, Unauthorized
 from ...messaging._port_replies import send_note
 from ...messaging._realm_event_history import keep_private
 from ...messaging._serialization import Signs, full_name
 from ...runtime._agent_statistics import TURNS_OF
 from ...runtime._model_and_tool_metrics import turn_outcomes
-from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
+from .._pending_write import REFUSALS
+from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn
 from ._journal_reader import BEGUN_S, JournalReader
 from ._journal_store import BUCKET, JournalStore
 from ._model import SILENT_S
@@ -35,6 +40,8 @@ R = TypeVar("R", bound=Message)
 
 ATTEMPTS = 10
 """Maximum deliveries of a turn. The last delivery only marks the turn as failed."""
+BACKOFF = Backoff(max_s=5.0)
+"""The delay before a turn is delivered again after a storage failure. It is short, because a caller is waiting."""
 READERS = 4096
 """Maximum concurrent readers of the replies of one behavior."""
 
@@ -52,7 +59,7 @@ class DurableRpc(Rpc[Q, R]):
     ) -> None:
         @wraps(function)
         async def ask(_: object, message: Q, ctx: Context) -> AsyncIterator[R]:
-            turn = durable(message) if callable(durable) else ctx.message_id
+            turn = durable(message) if callable(durable) else ""
             try:
                 reader = await _asked(ctx, spec.name, message, reply, turn)
             except AgentBusError as error:
@@ -76,6 +83,7 @@ class DurableRpc(Rpc[Q, R]):
     def __set_name__(self, owner: type, name: str) -> None:
         setattr(owner, self._turns.__name__, self._turns)
         setattr(owner, _cancel_turn.__name__, _cancel_turn)
+        setattr(owner, _withdraw_turn.__name__, _withdraw_turn)
         setattr(owner, _join_turn.__name__, _join_turn)
 
     def around(self, function: Any) -> NoReturn:
@@ -85,10 +93,12 @@ class DurableRpc(Rpc[Q, R]):
         )
 
 
-async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], turn: str) -> JournalReader[R]:
-    """Store a request, and return a reader for its reply."""
+async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], chosen: str) -> JournalReader[R]:
+    """Store a request, and return a reader for its reply. `chosen` is the id that the request has chosen, if any."""
     shelf = ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
-    turn = turn or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"  # a plain NATS client sends no id
+    turn = (
+        chosen or ctx.message_id or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"
+    )  # a plain NATS client sends no id
     asked = TurnAsked(
         format=FORMAT,
         id=turn,
@@ -98,17 +108,19 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
         sender_epoch=ctx.sender_epoch,
     )
     # The caller learns the id first. Whenever this process dies, the caller can find out what became of the request.
-    _announce(ctx, Signs.Turn(id=turn, behavior=behavior, type=full_name(reply)))
+    note = partial(Signs.Turn, id=turn, behavior=behavior, type=full_name(reply))
+    _announce(ctx, note(pending=True, repeatable=bool(chosen)))
     begun = False
     try:
         await _begin(ctx, shelf, turn)
         begun = True
         await ctx.publish(asked, topic=f"{ctx.me}.{behavior}", durable=True)
     except AgentBusError as error:
-        perhaps_stored = begun and isinstance(error, StorageFailed) and not isinstance(error, StorageFull)
+        perhaps_stored = begun and isinstance(error, StorageFailed) and not isinstance(error, REFUSALS)
         if not perhaps_stored:
             _announce(ctx, Signs.Turn())
         raise
+    _announce(ctx, note())
     return JournalReader(await shelf.bucket(), turn, reply, agent=ctx.me)
 
 
@@ -158,7 +170,7 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
         durable=f"turns-{{agent}}-{spec.name}",
         max_deliver=ATTEMPTS,
         ack_wait_s=SILENT_S,
-        backoff=Backoff(),
+        backoff=BACKOFF,
     )
     add(turns, told)
     return turns
@@ -168,6 +180,15 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
 async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancelled:
     journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
     await journal.cancel()
+    return TurnCancelled()
+
+
+@rpc(WithdrawTurn, TurnCancelled, concurrency=AT_ONCE)
+async def _withdraw_turn(_: object, asked: WithdrawTurn, ctx: Context) -> TurnCancelled:
+    if not asked.id.startswith(f"{ctx.sender}:{ctx.sender_epoch}:"):
+        raise Unauthorized(f"{ctx.sender!r} did not request the turn {asked.id!r}. Only its caller can withdraw it.")
+    journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
+    await journal.withdraw()
     return TurnCancelled()
 
 

@@ -1,9 +1,16 @@
-"""Reads the reply of a durable turn from its journal, on any node and from any chunk onwards."""
+"""Reads the reply of a durable turn from its journal, on any node and from any chunk onwards.
+
+A watch may be served by a replica that is cut off from its leader, and is then silent although the turn goes on. So a
+reader also asks the leader for the next value while its watch is silent.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
+from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Generic, Self, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -11,13 +18,14 @@ from google.protobuf.message import DecodeError, Message
 from ...agents._cross_thread_calls import in_loop
 from ...agents._send_argument_validation import is_number
 from ...agents._streamed_replies import Answer
-from ...errors import Closed, ConfigurationError, SchemaMismatch, TurnCancelled
+from ...errors import AgentBusError, Closed, ConfigurationError, SchemaMismatch, TurnCancelled
 from ...messaging._sending_port import Port
 from ...messaging._serialization import full_name
 from .._key_value_bucket import Bucket
+from .._store_access import entries_confirmed, get_confirmed
 from .._store_interface import Entry as Value
 from ._codec import decode
-from ._journal_store import JournalStore
+from ._journal_store import JournalStore, agent_of
 from ._journal_writer import key_of
 from ._machine import Entry, PartEntry, TurnEnded
 from ._model import SILENT_S, TurnState, missing
@@ -26,6 +34,8 @@ R = TypeVar("R", bound=Message)
 
 BEGUN_S = 5.0
 """Seconds within which a followed turn must have been requested, and also started unless a process died."""
+POLL_S = (0.05, 3.0)
+"""The seconds of silence before the next value is read directly, while the watch lags and while it does not."""
 
 
 class JournalReader(Generic[R]):
@@ -54,12 +64,15 @@ class JournalReader(Generic[R]):
         after: int = 0,
         begun_s: float | None = None,
     ) -> None:
+        self._bucket = bucket
         self._turn = turn
         self._kind = kind
         self._agent = agent
         self._skip = after
         self._begun_s = begun_s
         self._changes = bucket.watch(f"{key_of(agent, turn)}.*")
+        self._poll_s = POLL_S[1]
+        self._hashes: list[int] = []  # of the values read
         self.values = 0
         self.ended = False
         self._entries: deque[Entry] = deque()
@@ -102,12 +115,29 @@ class JournalReader(Generic[R]):
             self._skip -= 1
 
     async def _value(self) -> Value:
-        if self.values > 1 or self._begun_s is None:  # the first value only records the request
-            return await anext(self._changes)
-        value = await self._changes.next(timeout_s=self._begun_s + (SILENT_S if self.values else 0.0))
-        if value is None:
-            raise missing(self._turn)
+        time = asyncio.get_running_loop().time
+        until_s = inf
+        if self.values <= 1 and self._begun_s is not None:  # the first value only records the request
+            until_s = time() + self._begun_s + (SILENT_S if self.values else 0.0)
+        while (value := await self._changes.next(timeout_s=min(self._poll_s, until_s - time()))) is None:
+            self._poll_s = min(2 * self._poll_s, POLL_S[1])
+            if time() >= until_s:
+                if self._agent == "*":
+                    self._agent = await agent_of(self._bucket, self._turn)
+                if (value := await get_confirmed(self._bucket, self._next_key)) is None:
+                    raise missing(self._turn)
+            elif self._agent != "*":
+                with suppress(AgentBusError, TimeoutError):
+                    async with asyncio.timeout(POLL_S[1]):
+                        value = await self._bucket.get(self._next_key)
+            if value is not None:
+                self._poll_s = POLL_S[0]
+                break
         return value
+
+    @property
+    def _next_key(self) -> str:
+        return f"{key_of(self._agent, self._turn)}.{self.values}"
 
     def _take(self, value: Value) -> None:
         agent, _, place = value.key.partition(".")
@@ -115,8 +145,13 @@ class JournalReader(Generic[R]):
             self._agent = agent
         if agent != self._agent:  # another agent received the same request
             return
-        if value.deleted or int(place.rpartition(".")[2]) != self.values:
+        number = int(place.rpartition(".")[2])
+        # A value arrives again from a watch that catches up, or after a restore. A restored turn may then differ.
+        if number < self.values and self._hashes[number] == hash(value.value):
+            return
+        if value.deleted or number != self.values:
             raise missing(self._turn)
+        self._hashes.append(hash(value.value))
         self.values += 1
         self._entries.extend(decode(value.value, f"turn {self._turn}"))
 
@@ -131,7 +166,8 @@ def _parse(kind: type[R], entry: PartEntry) -> R:
 async def read_state(port: Port, turn: str, kind: type[R]) -> TurnState[R]:
     """See `Node.turn_state`."""
     bucket = await port.bus.shared(JournalStore).bucket()
-    values = await bucket.entries(f"{key_of('*', turn)}.*")
+    pattern = f"{key_of('*', turn)}.*"
+    values = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
     if not values or not values[0].key.endswith(".0"):
         raise missing(turn)
     agent = values[0].key.partition(".")[0]

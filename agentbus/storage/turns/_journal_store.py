@@ -11,15 +11,24 @@ from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
 from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
+from .._store_access import entries_confirmed
 from ._journal_writer import TurnJournal, key_of
+from ._model import missing
 
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
-TIMEOUT_S = 15.0
-"""Timeout of a storage operation. It is longer than a leader election takes."""
 ENDED_S = 3600.0
 """Minimum seconds for which a journal is kept after its turn has ended."""
+
+
+async def agent_of(bucket: Bucket, turn: str) -> str:
+    """Return the name of the agent that runs a turn. Raises `TurnNotFound` only after a confirmed read."""
+    pattern = f"{key_of('*', turn)}.0"
+    found = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
+    if not found:
+        raise missing(turn)
+    return found[0].key.partition(".")[0]
 
 
 class JournalStore:
@@ -40,7 +49,6 @@ class JournalStore:
                     BUCKET,
                     realm=self._bus.subjects.realm,
                     max_bytes=BUCKET_BYTES,
-                    timeout_s=TIMEOUT_S,
                     site=site_of(self._bus.transport),
                 )
             return self._bucket
@@ -53,6 +61,6 @@ class JournalStore:
         """Schedule the removal of an ended turn's journal, and remove those that are due. Any others expire."""
         now = self._bus.loop.time()
         self._ended.append((now + ENDED_S, journal))
-        while self._ended[0][0] <= now:
-            with suppress(AgentBusError):
+        with suppress(AgentBusError):
+            while self._ended[0][0] <= now:
                 await self._ended.popleft()[1].remove()

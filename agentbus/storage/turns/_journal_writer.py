@@ -12,11 +12,21 @@ from collections import deque
 from contextlib import suppress
 from hashlib import sha256
 
-from ...errors import AgentBusError, CheckpointInvalid, Conflict, PayloadTooLarge, StorageFailed, StorageFull
-from .._store_interface import Delete, Store
+from ...errors import (
+    AgentBusError,
+    CheckpointInvalid,
+    Conflict,
+    NotConnected,
+    PayloadTooLarge,
+    StorageFailed,
+    StorageFull,
+)
+from .._pending_write import OutcomeUnknown, PendingWrite
+from .._store_access import pending_write, read_confirmed
+from .._store_interface import Delete, Put, Store
 from ._codec import HEAD, decode, encode
 from ._machine import Entry, ReplayState, TurnClaimed, TurnEnded
-from ._model import TurnLost, cancelled, missing
+from ._model import TurnLost, cancelled, missing, withdrawn
 
 KEEP_S = 7 * 86400
 """The TTL of a journal value, which is also the longest time that a turn may take."""
@@ -28,6 +38,10 @@ MANY = 64
 """Unwritten entries above which the handler must wait."""
 LOOK_S = 2.0
 """Idle seconds after which the writer checks that no other process has written."""
+PATIENCE_S = 300.0
+"""Seconds for which an unacknowledged write is repeated. After that, the turn is left to its next delivery."""
+RETRY_S = 0.5
+"""Seconds between two attempts at such a write."""
 FORGOTTEN_S = 60.0
 """TTL of a deletion marker."""
 AT_ONCE = 500
@@ -69,7 +83,14 @@ class TurnJournal:
 
     async def exists(self) -> bool:
         """Whether the turn was asked for, and its journal has not been removed."""
-        return bool(await self._store.revision(f"{self._key}.0"))
+        return (await read_confirmed(self._store, f"{self._key}.0"))[1] is not None
+
+    async def withdraw(self) -> None:
+        """End the turn unless a process has claimed it. The withdrawal and the first claim compete for one key."""
+        await self.begin()
+        self._next = 1
+        with suppress(Conflict):
+            await self._write(encode(TurnEnded(withdrawn())))
 
     async def take(self, taken: TurnClaimed, *, first: bool) -> ReplayState | None:
         """Claim the turn, fence off all other processes, and return the state to replay.
@@ -95,15 +116,21 @@ class TurnJournal:
         return None
 
     async def read(self) -> ReplayState:
-        """Read the whole journal."""
+        """Read the whole journal. Unless the turn has ended, a confirmed read proves that no value is left out."""
         course, self._next, self._size = ReplayState(), 0, 0
-        for value in await self._store.entries(f"{self._key}.*"):
-            if value.key != f"{self._key}.{self._next}":
-                raise CheckpointInvalid(f"{self._what}: its journal is incomplete, because the turn has taken too long")
-            for entry in decode(value.value, self._what):
+        listed = {value.key: value.value for value in await self._store.entries(f"{self._key}.*")}
+        while course.ended is None:
+            key = f"{self._key}.{self._next}"
+            if (value := listed.pop(key, None) or (await read_confirmed(self._store, key))[1]) is None:
+                if listed:
+                    raise CheckpointInvalid(
+                        f"{self._what}: its journal is incomplete, because the turn has taken too long"
+                    )
+                break
+            for entry in decode(value, self._what):
                 course.read(entry)
             self._next += 1
-            self._size += len(value.value)
+            self._size += len(value)
         return course
 
     async def cancel(self) -> None:
@@ -203,8 +230,30 @@ class TurnJournal:
             return False
 
     async def _write(self, entries: bytes) -> None:
-        try:
-            await self._store.create(f"{self._key}.{self._next}", HEAD + entries, ttl_s=KEEP_S)
-        except StorageFull as error:
-            raise StorageFailed(f"{self._what} waits until there is room: {error}") from error
+        """Store the next value. Raises `Conflict` if another process has stored a value with its number."""
+        key, expected = f"{self._key}.{self._next}", 0
+        while True:
+            try:
+                await _decide(pending_write(self._store, Put(key, HEAD + entries, expected, KEEP_S)))
+                break
+            except StorageFull as error:
+                raise StorageFailed(f"{self._what} waits until there is room: {error}") from error
+            except (Conflict, OutcomeUnknown):
+                expected, value = await read_confirmed(self._store, key)  # the key may only hold a deletion marker
+                if value is not None:
+                    raise Conflict(key) from None
         self._next += 1
+
+
+async def _decide(write: PendingWrite) -> None:
+    """Repeat a write until it is stored or refused, so that an outage does not discard the result of a step."""
+    time = asyncio.get_running_loop().time
+    until_s = time() + PATIENCE_S
+    while True:
+        try:
+            await write.send()
+            return
+        except (StorageFailed, NotConnected):
+            if not write.undecided or time() >= until_s:
+                raise
+        await asyncio.sleep(RETRY_S)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Generic, Literal, TypeVar
 
-from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, TurnCancelled
+from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, StorageFailed, TurnCancelled
 
 R = TypeVar("R")
 
@@ -72,6 +72,14 @@ class TurnInterrupted(DeadlineExceeded):
 def cancelled() -> TurnCancelled:
     """Return the error of a cancelled turn."""
     return TurnCancelled("the turn was cancelled")
+
+
+def withdrawn() -> StorageFailed:
+    """Return the error of a turn that was ended before any process had claimed it."""
+    return StorageFailed(
+        "the turn was not accepted, because the storage did not respond or the agent's process was lost. Its handler "
+        "has not run and never will, so send the request again."
+    )
 
 
 def died() -> HandlerFailed:

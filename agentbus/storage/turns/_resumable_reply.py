@@ -17,17 +17,20 @@ from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotCo
 from ...messaging._reply_stream_reader import ResponderStream, StreamingCall
 from ...messaging._request_call import RequestCall, Responder
 from ...messaging._sending_port import Port
-from ...messaging._serialization import Pace
-from ._codec import JoinTurn, TurnJoined
+from ...messaging._serialization import Pace, Signs
+from ...transports._stream_specs import STORAGE_S
+from ._codec import JoinTurn, TurnCancelled, TurnJoined, WithdrawTurn
 from ._journal_reader import JournalReader
-from ._journal_store import TIMEOUT_S, JournalStore
+from ._journal_store import JournalStore
 from ._machine import PartEntry, TurnEnded
-from ._model import TurnInterrupted
+from ._model import SILENT_S, TurnInterrupted
 
 CONTINUE_S = 60.0
 """Seconds that a caller waits for another process to continue its turn."""
 PING_S = 5.0
 """Seconds of silence in the journal before each ping."""
+CLAIM_S = SILENT_S + 2.0
+"""Seconds within which a process claims a stored request, even if the first delivery went to a dead process."""
 ANSWER_S = 2.0
 """Seconds that the agent has to answer a ping."""
 RETRY_S = 1.0
@@ -39,7 +42,7 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
     assert isinstance(call.port, Port)
     assert responder.turn is not None
     kind = responder.turn.type
-    reader = _ResumingReader(call.port, responder.source, responder.turn.id, lost)
+    reader = _ResumingReader(call.port, responder.source, responder.turn, lost)
     try:
         if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
@@ -62,10 +65,11 @@ class _ResumingReader:
         parts: how many parts the caller has received.
     """
 
-    def __init__(self, port: Port, agent: str, turn: str, lost: AgentBusError) -> None:
+    def __init__(self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError) -> None:
         self._port = port
         self._agent = agent
-        self._turn = turn
+        self._note = note
+        self._turn = note.id
         self._lost = lost
         self._now = port.bus.loop.time
         self._alive_s = self._now()
@@ -85,7 +89,7 @@ class _ResumingReader:
         port, asked = self._port, JoinTurn(id=self._turn, behavior=behavior)
         while True:
             try:
-                joined = await port.request(port.route_to(asked, TurnJoined, self._agent, 0), asked, TIMEOUT_S, "")
+                joined = await port.request(port.route_to(asked, TurnJoined, self._agent, 0), asked, STORAGE_S, "")
             except AgentBusError as error:
                 if not await self._may_retry(error):
                     return self._interrupted(f"its parts could not be joined ({error})")
@@ -108,19 +112,33 @@ class _ResumingReader:
                     if deliver is not None:
                         self.parts += 1
                         deliver(entry.payload)
-                elif not journal.values and not await self._is_stored():
-                    return self._lost  # nothing was done, so the request may be sent again
-                elif journal.values > 1 and await self._is_hosted():  # else the request may never have been queued
-                    self._alive_s = self._now()
-                elif self._now() - self._alive_s >= CONTINUE_S:
-                    return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
+                elif (error := await self._check(journal.values)) is not None:
+                    return error
+
+    async def _check(self, values: int) -> AgentBusError | None:
+        """Return the error that ends the call while a journal with this many values is silent, if any."""
+        if self._note.pending and values <= 1:  # the request may be in the log, on its way there, or lost
+            if self._now() - self._alive_s < CLAIM_S:
+                return None
+            if self._note.repeatable:
+                return self._lost
+            if await self._answers(WithdrawTurn(id=self._turn), TurnCancelled):  # the journal shows the outcome
+                self._alive_s = self._now()
+                return None
+        if not values and not await self._is_stored():
+            return self._lost  # nothing was done, so the request may be sent again
+        if values > 1 and await self._answers(Pace(), Pace):  # else the request may never have been queued
+            self._alive_s = self._now()
+        elif self._now() - self._alive_s >= CONTINUE_S:
+            return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
+        return None
 
     async def _is_stored(self) -> bool:
         return await (await self._port.bus.shared(JournalStore).journal(self._agent, self._turn)).exists()
 
-    async def _is_hosted(self) -> bool:
+    async def _answers(self, request: Message, reply: type[Message]) -> bool:
         with suppress(AgentBusError):
-            await self._port.request(self._port.route_to(Pace(), Pace, self._agent, 0), Pace(), ANSWER_S, "")
+            await self._port.request(self._port.route_to(request, reply, self._agent, 0), request, ANSWER_S, "")
             return True
         return False
 

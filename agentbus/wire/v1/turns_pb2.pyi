@@ -96,6 +96,12 @@ class CancelTurn(_message.Message):
     id: str
     def __init__(self, id: _Optional[str] = ...) -> None: ...
 
+class WithdrawTurn(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
 class TurnCancelled(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
