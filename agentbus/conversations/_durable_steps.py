@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from typing import Any
 
 from ..agents._handler_context import Context
@@ -249,9 +249,11 @@ class TurnHistory:
         if (end := self._stored_until()) is not None:
             return end
         base = self._draft[1] if self._draft and self._draft[0] is session.said else tuple(session.said)
-        with suppress(ConfigurationError):  # another turn ran meanwhile, and added results for these calls
+        try:
             history = base + joined(base, self._pending)
-            await session.replace(await session.within_limit(history) if shorten else history)
+        except ConfigurationError:  # another turn ran meanwhile, and added results for these calls
+            return len(session.said)
+        await session.replace(await session.within_limit(history) if shorten else history)
         return len(session.said)
 
     def _stored_until(self) -> int | None:

@@ -15,8 +15,11 @@ from contextlib import contextmanager
 from dataclasses import replace
 from math import ceil, inf
 
+from ..._validation import Lifetime
 from ...errors import CheckpointInvalid, Conflict, StorageFull
 from ...storage import Delete, Put
+from ...storage._pending_write import PendingWrite
+from ...storage._store_access import pending_write, read_confirmed
 from ...storage._store_interface import Store
 from ._codec import decode_head, encode_head
 from ._model import Head, SessionLost
@@ -53,12 +56,12 @@ class HistoryStore:
         self._what = f"session {name!r}"
         self._name = name
         self._turn = turn
-        self._keep_s = ceil(keep_s)
+        self._keep_s = Lifetime(ceil(keep_s))
         self._clock = clock
         self._head = Head()
         self._revision: int = 0
         self._last = b""  # the newest segment, if it can be extended
-        self._unsure: Head | None = None  # a head whose write was not acknowledged
+        self._pending: tuple[PendingWrite, Head, bytes] | None = None  # the last write, its head and newest segment
 
     @property
     def store(self) -> Store:
@@ -70,6 +73,11 @@ class HistoryStore:
         return self._keep_s
 
     @property
+    def undecided(self) -> bool:
+        """Whether `finish` must be called to learn the outcome of the last write."""
+        return self._pending is not None and self._pending[0].undecided
+
+    @property
     def worn(self) -> bool:
         """Whether the history must be rewritten, because it has too many segments or they expire too soon."""
         head, needed_s = self._head, self._clock() + 1.5 * self._keep_s
@@ -78,7 +86,7 @@ class HistoryStore:
     async def begin(self) -> bytes:
         """Fence off the writes of earlier turns, and return the history. Raises `CheckpointInvalid`."""
         while True:
-            entry = await self._store.get(self._key)
+            entry = await self._store.get(self._key)  # the write below fails if this is stale
             head = Head(name=self._name) if entry is None else decode_head(entry.value, self._what)
             mine = replace(head, turn=self._turn, changed_s=self._clock())
             value = encode_head(mine)
@@ -98,8 +106,8 @@ class HistoryStore:
     async def add(self, data: bytes) -> None:
         """Append to the history.
 
-        Raises `SessionLost`, `StorageFailed` or `StorageFull`. After the last two, and after a cancellation, call
-        `settle` to find out whether the data was stored.
+        Raises `SessionLost`, `StorageFailed` or `StorageFull`. While the write is `undecided`, call `finish` before any
+        other write.
         """
         head = replace(self._head, tail=self._head.tail + data)
         if len(head.tail) <= TAIL_BYTES:
@@ -114,22 +122,22 @@ class HistoryStore:
         head, changes = (head, []) if len(data) <= TAIL_BYTES else self._moved(head)
         await self._write(head, [*changes, *removed(self._key, old)])
 
-    async def settle(self) -> bool:
-        """Return whether the last unacknowledged write was stored. Raises `SessionLost`."""
-        entry = await self._store.get(self._key)
-        if entry is None or decode_head(entry.value, self._what).turn != self._turn:
-            raise self._lost()
-        done = entry.revision != self._revision
-        if done and self._unsure is not None:
-            self._head, self._revision = self._unsure, entry.revision
-        self._unsure = None
-        return done
+    async def finish(self) -> None:
+        """Send the last write, for the first time or again. Raises as `add`."""
+        assert self._pending is not None
+        write, head, last = self._pending
+        try:
+            with _said_what_to_delete():
+                self._revision = (await write.send())[-1]
+        except Conflict:
+            raise self._lost() from None
+        self._head, self._last, self._pending = head, last, None
 
     def _moved(self, head: Head) -> tuple[Head, list[Put | Delete]]:
         """Return the head without its tail, and the writes that move the tail to segments."""
         last = self._last if len(self._last) + len(head.tail) <= VALUE_BYTES else b""
         data, first = last + head.tail, head.end - bool(last)
-        most, ttl_s = self._store.max_value, 2.0 * self._keep_s
+        most, ttl_s = self._store.max_value, Lifetime(2 * self._keep_s)
         parts = [data[at : at + most] for at in range(0, len(data), most)]
         expires_s = min(self._clock() + ttl_s, head.expires_s if head.kept else inf)
         kept = head.kept + len(head.tail)
@@ -138,19 +146,10 @@ class HistoryStore:
 
     async def _write(self, head: Head, others: list[Put | Delete]) -> None:
         head = replace(head, changed_s=self._clock())
-        value, self._unsure = encode_head(head), head
-        try:
-            with _said_what_to_delete():
-                if others:
-                    self._last = b""
-                    put = Put(self._key, value, self._revision, self._keep_s)
-                    self._revision = (await self._store.commit([*others, put]))[-1]
-                    self._last = next((each.value for each in reversed(others) if isinstance(each, Put)), b"")
-                else:
-                    self._revision = await self._store.update(self._key, value, self._revision, ttl_s=self._keep_s)
-        except Conflict:
-            raise self._lost() from None
-        self._head, self._unsure = head, None
+        last = next((each.value for each in reversed(others) if isinstance(each, Put)), self._last)
+        put = Put(self._key, encode_head(head), self._revision, self._keep_s)
+        self._pending = pending_write(self._store, *others, put), head, last
+        await self.finish()
 
     def _lost(self) -> SessionLost:
         return SessionLost(
@@ -170,16 +169,27 @@ def _said_what_to_delete() -> Generator[None]:
 
 
 async def read_rest(store: Store, key: str, head: Head, what: str) -> list[bytes]:
-    """Read the segments of a head, oldest first. Raises `CheckpointInvalid`, prefixed by `what`, if one is missing."""
+    """Read the segments of a head, oldest first. Raises `CheckpointInvalid`, prefixed by `what`, if one is missing.
+
+    Segments only grow, and the head has their total size. A stale read therefore shows as missing bytes.
+    """
+
+    async def plain(key: str) -> bytes | None:
+        return None if (entry := await store.get(key)) is None else entry.value
+
+    async def confirmed(key: str) -> bytes | None:
+        return (await read_confirmed(store, key))[1]
+
+    keys = [f"{key}.{number}" for number in range(head.first, head.end)]
     found: list[bytes] = []
-    for first in range(head.first, head.end, AT_ONCE):
-        numbers = range(first, min(first + AT_ONCE, head.end))
-        for entry in await gather(*(store.get(f"{key}.{number}") for number in numbers)):
-            if entry is None:
-                raise CheckpointInvalid(
-                    f"{what}: a part of its history is missing. Delete the session, or use another name"
-                )
-            found.append(entry.value)
+    for read in (plain, confirmed):
+        found = []
+        for first in range(0, len(keys), AT_ONCE):
+            found += filter(None, await gather(*map(read, keys[first : first + AT_ONCE])))
+        if sum(map(len, found)) >= head.kept:
+            break
+    if len(found) < len(keys):
+        raise CheckpointInvalid(f"{what}: a part of its history is missing. Delete the session, or use another name")
     return found
 
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ..._validation import shown
+from ..._validation import Lifetime, shown
 from ...agents._handler_context import Context
 from ...content._add import Addition, add, blocks
 from ...content._cid import Cid
@@ -148,7 +148,8 @@ class Attachments:
 
         added = await asyncio.to_thread(keep)
         if added is not None:
-            await self._bucket.put(f"{ctx.me}.{_PLACE}.{_IN_USE}", b"", ttl_s=max(round(self._keep_s * 1.1), REMOVED_S))
+            ttl_s = Lifetime(max(round(self._keep_s * 1.1), REMOVED_S))
+            await self._bucket.put(f"{ctx.me}.{_PLACE}.{_IN_USE}", b"", ttl_s=ttl_s)
         station.bus.shared(_Removals).watch(ctx, self._bucket)
         return str(added or root)
 

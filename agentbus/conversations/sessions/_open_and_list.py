@@ -18,6 +18,7 @@ from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
 from ...runtime._model_and_tool_metrics import metered_turn
 from ...storage import Bucket, Delete
+from ...storage._store_access import get_confirmed
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
 from .._chat_types import Said
@@ -37,8 +38,6 @@ PLACE = "sessions"
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
-TIMEOUT_S = 15.0
-"""Timeout of a storage operation. It is longer than a leader election takes."""
 LIMIT = 256 << 10
 """The default size limit in bytes. It is about 64,000 tokens of English, half the context of many models."""
 LARGEST = 16 << 20
@@ -119,16 +118,16 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
         StorageFailed: The storage did not respond.
     """
     bucket, key, what = await _bucket(transport, realm), key_of(agent, check_session(name)), f"session {name!r}"
-    while (entry := await bucket.get(key)) is not None:
+    while (entry := await get_confirmed(bucket, key)) is not None:
         head = decode_head(entry.value, what)
         try:
             rest = await read_rest(bucket, key, head, what)
         except CheckpointInvalid:
-            now = await bucket.get(key)
+            now = await get_confirmed(bucket, key)
             if now is not None and now.revision == entry.revision:
                 raise
             continue  # a turn has just rewritten the history
-        return decode(b"".join([*rest, head.tail]), what)
+        return decode(b"".join(rest)[: head.kept] + head.tail, what)  # a turn may have extended the last segment
     return None
 
 
@@ -143,7 +142,7 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
         StorageFailed: The storage did not respond.
     """
     bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))
-    while (entry := await bucket.get(key)) is not None:
+    while (entry := await get_confirmed(bucket, key)) is not None:
         head = decode_head(entry.value, f"session {name!r}")
         said: Sequence[Said] = ()
         with suppress(CheckpointInvalid):  # the images of a damaged session expire
@@ -183,9 +182,7 @@ async def _opened(ctx: Context) -> Bucket:
 
 
 async def _bucket(transport: Transport, realm: str) -> Bucket:
-    return await Bucket.open(
-        transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S, site=site_of(transport)
-    )
+    return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport))
 
 
 def check_session(name: str) -> str:

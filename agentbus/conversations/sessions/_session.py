@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from weakref import ref
 
 from ...agents._handler_context import Context
-from ...errors import AgentBusError
+from ...errors import AgentBusError, StorageFull
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Said
 from ._codec import decode, encode
@@ -131,7 +131,7 @@ class Session:
         """Store messages atomically, and return when they are stored.
 
         If an earlier tool call has no result, a placeholder result is added. After `StorageFailed` or a cancellation
-        you can repeat the call, and nothing is stored twice.
+        you can repeat the call, and nothing is stored twice. The next write to the session first completes such a call.
 
         Raises:
             SessionFull: The messages do not fit. Nothing was stored.
@@ -152,7 +152,7 @@ class Session:
             await self._replace(None, tuple(history))
 
     async def settle(self) -> None:
-        """Updates `said` after a write that was cancelled or not confirmed."""
+        """Complete a write that was cancelled or not acknowledged, and update `said`."""
         if self._unsure is not None:
             await self._was_stored(())
 
@@ -176,19 +176,21 @@ class Session:
         return _State(self._state.said + new, self._state.size + len(encode(new)))
 
     async def _store(self, said: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
-        self._unsure = said, state
-        await writing
-        self._state, self._unsure = state, None
+        try:
+            await writing
+        finally:
+            self._unsure = (said, state) if self._archive.undecided else None
+        self._state = state
 
     async def _was_stored(self, said: tuple[Said, ...]) -> bool:
-        """Resolve the unacknowledged write, and return whether it stored exactly these messages."""
+        """Repeat the unacknowledged write, and return whether it stored exactly these messages."""
         assert self._unsure is not None
         before, state = self._unsure
-        stored = await self._archive.settle()
-        self._unsure = None
-        if stored:
-            self._state = state
-        return stored and before == said
+        try:
+            await self._store(before, state, self._archive.finish())
+        except StorageFull:  # the call of that write has failed already, and the next write may need less room
+            return False
+        return before == said
 
     # -- the limit -------------------------------------------------------------------------------------------------
 

@@ -6,8 +6,9 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from ...agents._handler_context import Context
-from ...errors import DeadlineExceeded, StorageFailed
+from ...errors import DeadlineExceeded, StorageFailed, StorageFull
 from ...storage import Bucket, Entry
+from ...storage._store_access import get_confirmed
 from ...storage.leases import Holder, LeaseConfig, Leases
 from ...storage.leases._holder_liveness import HolderLiveness
 from ._history_store import FORGOTTEN_S
@@ -35,7 +36,12 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
             await leases.acquire(key, timeout_s=patience_s)
         except DeadlineExceeded:
             holder = leases.lease(key).holder
-            if leases.unavailable and (holder is None or bucket.uplink_hint):
+            if leases.full:
+                raise StorageFull(
+                    f"session {name!r} of agent {ctx.me!r} cannot be opened, because bucket {bucket.name} is full. "
+                    "Delete sessions with `agentbus session rm`."
+                ) from None
+            if leases.unavailable:
                 raise StorageFailed(
                     f"session {name!r} of agent {ctx.me!r}: the storage did not answer within {patience_s:.3g} s. "
                     f"{bucket.uplink_hint or 'Check that most servers are up, or ask with a greater timeout_s'}"
@@ -54,8 +60,8 @@ class _Store:
         self._bucket = bucket
         self._free = 0  # the revision of the empty value
 
-    async def get(self, key: str) -> Entry | None:
-        entry = await self._bucket.get(key)
+    async def get(self, key: str, *, confirmed: bool = False) -> Entry | None:
+        entry = await (get_confirmed(self._bucket, key) if confirmed else self._bucket.get(key))
         self._free = 0 if entry is None or entry.value else entry.revision
         return None if self._free else entry
 
