@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from functools import partial
 from itertools import count
 
@@ -13,6 +15,7 @@ from ...messaging._bus import Bus
 from ...messaging._serialization import Cause, sender_of
 from ...messaging._site_placement import site_of
 from ...storage import Bucket
+from ...storage._store_access import get_confirmed
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
 from ._account_server import AccountServer
@@ -24,8 +27,8 @@ from ._remote_accounts import RemoteAccounts
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
-TIMEOUT_S = 15.0
-"""Timeout of a storage operation. It is longer than a leader election takes."""
+CLOSE_S = 15.0
+"""Seconds that a stopping node has to settle its balances."""
 TERMS_S = 10.0
 """Seconds for which the terms of other owners' budgets are cached."""
 MOST_TERMS = 1024
@@ -36,11 +39,9 @@ NEVER = 1 << 62
 async def open_bucket(transport: Transport, realm: str) -> Bucket:
     """Open the bucket that stores budgets. Raises `StorageFailed`, also if the broker has no JetStream."""
     try:
-        return await Bucket.open(
-            transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S, site=site_of(transport)
-        )
+        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport))
     except StorageFailed as error:
-        raise StorageFailed(f"budgets are kept in the broker's storage, which needs JetStream: {error}") from error
+        raise StorageFailed(f"budgets need JetStream, and their bucket could not be opened: {error}") from error
 
 
 _Key = tuple[str, Terms, Payment | None]
@@ -63,8 +64,9 @@ class Tills:
 
     async def aclose(self) -> None:
         """Store what each balance has spent, and release the amounts that are still reserved."""
-        for till in list(self._tills.values()):
-            await till.close()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_S):
+                await asyncio.gather(*(till.close() for till in list(self._tills.values())))
 
     async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[LocalBalance]:
         """Return the balances that a call is charged to. Their order is fixed, so that calls cannot deadlock."""
@@ -146,7 +148,8 @@ class Tills:
         now = self._bus.loop.time()
         if known is not None and (now < known[1] or not self._bus.transport.connected):
             return known[0]
-        entry = await (await self._opened()).get(terms_key(check_name(owner), check_name(name, "budget")))
+        bucket, key = await self._opened(), terms_key(check_name(owner), check_name(name, "budget"))
+        entry = await bucket.get(key) or await get_confirmed(bucket, key)  # without terms, nothing is charged
         if entry is None:  # not cached, because it may be declared at any time
             return None
         found = decode_terms(entry.value, f"budget {name!r} of {owner!r}")

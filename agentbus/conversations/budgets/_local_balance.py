@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from ..._backoff import backoff_s
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
+from ...storage import Bucket
+from ...storage._store_access import get_confirmed
 from ...storage.leases import Holder
 from ...storage.leases._holder_liveness import HolderLiveness
 from ..sessions._turn_lease import holder_liveness
@@ -70,6 +72,8 @@ class LocalBalance:
         self._others: tuple[Hold, ...] = ()  # the other holders at the last check
         self._failure: AgentBusError | None = None  # the error of the last check
         self._looks = 0
+        self._doubts = False  # whether the next read must be confirmed
+        self._revision = 0  # the revision of this process's last acknowledged write
         self._spent = 0  # the total of all processes at the last check
         self._gives_up = False  # nothing is reserved, and what was spent can't be settled
         self._wake = asyncio.Event()
@@ -187,6 +191,9 @@ class LocalBalance:
         """Update the account. Return None if another process changed it first."""
         share, key, what = self._share, self.place.key, f"budget {self.place.name!r}"
         entry = await self._accounts.get(key)
+        if (0 if entry is None else entry.revision) < self._revision or self._doubts:
+            accounts = self._accounts
+            entry = await get_confirmed(accounts if isinstance(accounts, Bucket) else accounts.bucket, key)
         account = Account(self.terms.unit, self.place.scope) if entry is None else decode(entry.value, what)
         if account.unit != self.terms.unit:
             raise ConfigurationError(f"{what} already counts {account.unit}, not {self.terms.unit}. Use another name")
@@ -194,18 +201,22 @@ class LocalBalance:
         gone = {hold.id for hold in self._others if self._waiting and self._is_over(hold)}
         waiting = [each.most for each in self._waiting if not each.room.done()]
         settlement = share.settle(account, self.terms.limit, waiting, gone, ahead=not self._closing)
+        if gone and not self._doubts and not share.changes(account, settlement):
+            self._doubts = True  # the ended processes may have released their reservations since
+            return None
         if share.changes(account, settlement):
             share.writing(settlement)
             value, ttl_s = encode(settlement.account), self.place.ttl_s
             try:
                 if entry is None:
-                    await self._accounts.create(key, value, ttl_s=ttl_s)
+                    self._revision = await self._accounts.create(key, value, ttl_s=ttl_s)
                 else:
-                    await self._accounts.update(key, value, entry.revision, ttl_s=ttl_s)
+                    self._revision = await self._accounts.update(key, value, entry.revision, ttl_s=ttl_s)
             except Conflict:
                 share.refused()
                 return None
         share.stored(settlement)
+        self._doubts = False
         return settlement
 
     def _is_over(self, hold: Hold) -> bool:

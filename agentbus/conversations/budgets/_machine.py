@@ -122,9 +122,10 @@ class BudgetShare:
         """Return whether the account must be written.
 
         A write is also needed if the account merely appears to allow more. The value that was read may be stale, and
-        only a successful write proves that it is current.
+        only a successful write proves that it is current. After a write with an unknown outcome, only another write
+        prevents the first one from being stored later.
         """
-        return settlement.account != account or settlement.top > self.top
+        return self._unsure or settlement.account != account or settlement.top > self.top
 
     def writing(self, settlement: AccountUpdate) -> None:
         """Prepare for a write. Until its outcome is known, only the amount reserved in both cases may be used."""

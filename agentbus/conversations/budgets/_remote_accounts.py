@@ -2,39 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import TypeAlias
 
 from ..._subjects import check_name
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
 from ...messaging._budget_references import Payment
 from ...messaging._sending_port import Port
-from ...storage import Bucket, Entry
+from ...storage import Bucket
 from ._codec import AccountChanged, encode_change
 from ._model import Change
 
 ANSWER_S = 15.0
-"""Timeout for a change by the keeper. It equals the keeper's storage timeout."""
+"""Timeout of one attempt at a change by the keeper."""
 
 
 def keeper_of(realm: str, node: str) -> str:
     """Return the subject for a node's account changes. In a realm with identities, only that node receives it."""
     return f"{realm}.in.{check_name(node, 'node')}.budgets.keeper"
-
-
-class Accounts(Protocol):
-    """The part of `agentbus.storage.Bucket` that accounts need. A write raises `Conflict` if another came first."""
-
-    async def get(self, key: str) -> Entry | None:
-        """Return the current value."""
-        ...
-
-    async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
-        """Stores the first value."""
-        ...
-
-    async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
-        """Replaces the value of that revision."""
-        ...
 
 
 class RemoteAccounts:
@@ -55,6 +39,7 @@ class RemoteAccounts:
         self._payment = payment
         self._session = session
         self._subject = keeper_of(port.bus.subjects.realm, payment.keeper)
+        self.bucket = bucket
         self.get = bucket.get
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
@@ -84,3 +69,7 @@ class RemoteAccounts:
         if not changed.revision:
             raise Conflict(f"{key}: another change came first")
         return changed.revision
+
+
+Accounts: TypeAlias = Bucket | RemoteAccounts
+"""The store of an account. A write raises `Conflict` if another write came first."""
