@@ -30,6 +30,7 @@ from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, TurnCancelled, Unauthorized
 from ..messaging._site_placement import site_of
 from ..storage import Bucket
+from ..storage._store_access import get_confirmed
 from ._a2a_task import ENDED, text_of_part
 from ._external import CONNECT_S, cause_of, checked_headers, checked_url
 
@@ -80,7 +81,7 @@ class A2aAgent(Agent):
         if ask.attachments:
             raise Refused(f"agent {ctx.me!r} passes only text to its A2A server. Leave out the attachments")
         key = f"{ctx.me}.contexts.{sha256(ask.session.encode()).hexdigest()[:40]}"
-        entry = await (await self._storage(ctx)).get(key) if ask.session else None
+        entry = await get_confirmed(await self._storage(ctx), key) if ask.session else None
         message = a2a.Message.FromString(entry.value if entry else b"")
         message.MergeFrom(a2a.Message(message_id=uuid4().hex, role=a2a.Role.ROLE_USER, parts=[a2a.Part(text=ask.text)]))
         task = _RemoteTask()

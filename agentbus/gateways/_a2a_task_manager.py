@@ -27,7 +27,8 @@ from ..approvals import question_of
 from ..conversations import Part
 from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, TurnCancelled, said
 from ..messaging._request_call import ON_WAIT
-from ..storage import Bucket, Delete, Put
+from ..storage import Bucket, Delete, Entry, Put
+from ..storage._store_access import get_confirmed
 from ..storage.turns import TurnInterrupted, TurnNotFound
 from ._a2a_task import ENDED, LiveTask, final_status, status_of
 from ._clients import Client
@@ -40,6 +41,8 @@ RENEW_S, OWNER_S = 5, 20
 """Seconds after which a process renews its key, and after which the key expires."""
 SWEEP_S = 60.0
 RETRY_S = 1.0
+CLOSE_S = 5.0
+"""Seconds that a stopping process has to store the ends of its tasks."""
 CUT = "\n[cut here: the answer is too long to be stored]"
 
 
@@ -247,15 +250,22 @@ class TaskManager:
         if key in self._live:
             return self._live[key][0]
         bucket = await self._bucket()
-        if entry := await bucket.get(f"{self._prefix}.open.{key}"):
+        if entry := await bucket.get(f"{self._prefix}.ended.{key}"):  # The end of a task never changes.
+            return a2a.Task.FromString(entry.value)
+        if entry := await self._find(f"open.{key}"):
             task = _decode_open(entry.value)
             ended, error = await self._catch_up(task)
             if not ended:
                 return task
             await self._store_ended(key, task, final_status(error))
-        if entry := await bucket.get(f"{self._prefix}.ended.{key}"):
+        if entry := await self._find(f"ended.{key}"):
             return a2a.Task.FromString(entry.value)
         raise TaskNotFoundError
+
+    async def _find(self, key: str) -> Entry | None:
+        """Read one of this gateway's keys. Only a confirmed read proves that a key is absent."""
+        bucket, key = await self._bucket(), f"{self._prefix}.{key}"
+        return await bucket.get(key) or await get_confirmed(bucket, key)
 
     async def _store_open(self, key: str, task: LiveTask) -> None:
         record, bucket = task.snapshot(), await self._bucket()
@@ -285,10 +295,11 @@ class TaskManager:
         storing = asyncio.create_task(store(), name=f"{self._ctx.me}: A2A end")
         while not storing.done():
             with suppress(asyncio.CancelledError):
-                await asyncio.shield(storing)
+                if not (await asyncio.wait([storing], timeout=CLOSE_S if self._closing else None))[0]:
+                    storing.cancel()
 
     async def _is_alive(self, owner: str) -> bool:
-        return await (await self._bucket()).get(f"{self._prefix}.owners.{owner}") is not None
+        return await self._find(f"owners.{owner}") is not None
 
     async def _renew(self) -> None:
         if self._ctx.now() - self._renewed_at >= RENEW_S:

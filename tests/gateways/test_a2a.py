@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing
+from functools import partial
 from hashlib import sha256
 from uuid import uuid4
 
@@ -17,6 +18,7 @@ from agentbus import Agent, Context, HandlerFailed, Node, NoResponders, Refused,
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.gateways import A2aAgent, Gateway
+from agentbus.gateways._a2a_task import ENDED
 from agentbus.gateways._a2a_task_manager import KEEP_S, TaskManager
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
@@ -352,6 +354,24 @@ def test_tasks_of_a_dead_gateway_are_settled_and_removed_after_a_day():
         assert not await bucket.keys()
 
     Simulation(seed=1, limit_s=2 * KEEP_S).run(scenario)
+
+
+def test_a_stale_read_neither_hides_a_task_nor_fails_it():
+    async def scenario(sim):
+        await sim.node("host", agents={"quick": Quick(), "approvals": Approvals(approvers=[APPROVER.public])})
+        doors = [Door(), Door()]
+        for number, door in enumerate(doors):
+            await sim.node(f"gateway-{number}", agents=[door])
+        first, second = (TaskManager(door.ctx, partial(Bucket.open, door.ctx.transport, "tasks")) for door in doors)
+        answer = doors[0].ctx.stream(Ask(text="wait"), Part, to="quick")
+        task = await first.start("a.b", a2a.Task(history=[{}]), answer, durable=False)
+        sim.storage_faults(stale_read=1.0)
+        assert (await second.get("a.b", task.head.id)).status.state == State.TASK_STATE_WORKING
+        await first.aclose()
+        assert (await second.get("a.b", task.head.id)).status.state in ENDED
+        await second.aclose()
+
+    Simulation(seed=1).run(scenario)
 
 
 async def partner(world, agent="lasting", key="anna"):

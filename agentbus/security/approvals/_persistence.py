@@ -19,6 +19,8 @@ from ...approvals import Question
 from ...errors import AgentBusError, Conflict, said
 from ...messaging._site_placement import site_of
 from ...storage import Bucket
+from ...storage._store_access import get_confirmed
+from ...transports._domains import storage_timeout_s
 from ...transports._stream_specs import default
 from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
 from ._machine import PendingApprovals
@@ -29,7 +31,6 @@ BUCKET = "checkpoints"
 BUCKET_BYTES = default(256 << 20)
 PLACE = "calls"
 """The token between the agent's name and the call's digest in a key."""
-TIMEOUT_S = 5.0
 ANSWER_S = 2.0
 """Seconds within which the `Approvals` agent of a live node must respond."""
 NONE = "-"
@@ -77,7 +78,7 @@ class ApprovalStore:
     async def find(self, place: str) -> tuple[KeptCall, int] | None:
         """Return the call that is stored under a key, with its revision."""
         try:
-            entry = await (await self._opened()).get(place)
+            entry = await get_confirmed(await self._opened(), place)
         except AgentBusError as error:
             self._warn(error)
             return None
@@ -123,7 +124,8 @@ class ApprovalStore:
     async def all(self) -> list[tuple[str, KeptCall, int]]:
         """Return the stored calls of all nodes, with their revisions. Raises `StorageFailed` if the bucket is
         missing."""
-        bucket = Bucket(self._ctx.transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=TIMEOUT_S, new_id=str)
+        transport = self._ctx.transport
+        bucket = Bucket(transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=storage_timeout_s(transport), new_id=str)
         entries = await bucket.entries(f"{self._ctx.me}.{PLACE}.>")
         return [
             (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
@@ -137,7 +139,6 @@ class ApprovalStore:
                 BUCKET,
                 realm=ctx.realm,
                 max_bytes=BUCKET_BYTES,
-                timeout_s=TIMEOUT_S,
                 site=site_of(ctx.transport),
             )
         return self._bucket
@@ -205,6 +206,8 @@ class ApprovalRecovery:
                 for place, kept, revision in found:
                     if kept.node in gone:
                         await self._claim(place, kept, revision)
+                    elif kept.node == self._ctx.node and await self.shelf.find(place) != (kept, revision):
+                        continue  # The listing is stale, and the call may have been decided since.
                     self._restored(place, kept)
         except AgentBusError:  # Nothing is stored yet, or the storage is down. The next poll tries again.
             return

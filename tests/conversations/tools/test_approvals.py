@@ -176,6 +176,23 @@ def test_an_answer_outlives_all_processes_and_counts_once(end: Callable[[Simulat
     simulated(scenario)
 
 
+def test_a_stale_read_does_not_discard_a_stored_answer() -> None:
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("office", agents={"assistant": Assistant(), "approvals": desk()})
+        client = await sim.node("client")
+        turn = asyncio.create_task(talk(client, "a boat 20000"))
+        await sim.sleep(1)
+        await sim.restart("office")
+        await asyncio.gather(turn, return_exceptions=True)
+        await sim.sleep(1)
+        ((where, call),) = await waiting(client)
+        assert (await say(client, where, call, approved=True)).error == ""
+        sim.storage_faults(stale_read=0.9)
+        assert (await asyncio.wait_for(talk(client, "a boat 20000"), 30.0))[0].endswith("ordered: a boat")
+
+    simulated(scenario)
+
+
 def test_a_question_ends_with_its_requester_where_nobody_can_take_the_call_up() -> None:
     async def scenario(sim: Simulation) -> None:
         assistant = Assistant()
