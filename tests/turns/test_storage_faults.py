@@ -70,10 +70,10 @@ def test_a_turn_completes_once_or_never_runs(seed: int) -> None:
                 sim.crash(name := sim.rng.choice(WORKERS))
                 await sim.restart(name)
         sim.storage_faults()
+        await sim.sleep(longest_s + 15.0)  # the last late write is decided, and its turn is delivered again
         faults_ended.set()
-        async with asyncio.timeout(longest_s + 45.0):
+        async with asyncio.timeout(30.0):
             await asyncio.gather(*orders)
-        await sim.sleep(longest_s)  # a late event must not start a turn whose caller got an error
         assert await buy(buyer, "oar") == whole("buyer", "oar")
 
     faults_ended = asyncio.Event()

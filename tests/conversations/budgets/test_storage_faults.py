@@ -102,8 +102,8 @@ def test_a_stale_read_does_not_leave_a_reservation_behind() -> None:
         ctx, observer = (await spender(sim, "a")).ctx, await sim.node("observer")
         assert await spend(ctx, BUDGET, 10, 10)
         await sim.sleep(20.0)
-        assert await spend(ctx, BUDGET, 100, 0)
         sim.storage_faults(stale_read=1.0)
+        assert await spend(ctx, BUDGET, 100, 0)
         await sim.sleep(20.0)
         sim.storage_faults()
         assert await spent(observer) == [(10, 0)]

@@ -12,7 +12,7 @@ from agentbus.conversations._chat_types import Said
 from agentbus.conversations._durable_steps import TurnHistory
 from agentbus.conversations.sessions import SessionLost, delete_session, read_session, session
 from agentbus.conversations.sessions._history_store import HistoryStore
-from agentbus.errors import ConfigurationError, DeadlineExceeded, StorageFailed
+from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded, StorageFailed
 from agentbus.testing import Simulation
 from tests.storage.fault_seeds import SEEDS
 
@@ -48,6 +48,12 @@ class Writer(Agent):
 
     @every(8.0)
     async def write(self, ctx: Context) -> None:
+        try:
+            await self.take_turn(ctx)
+        except CheckpointInvalid:
+            self.log.wrong.append([])
+
+    async def take_turn(self, ctx: Context) -> None:
         log, before = self.log, list(self.log.stored)
         with suppress(StorageFailed, DeadlineExceeded):
             async with session(ctx, "anna", limit=1 << 20) as conversation:
@@ -75,7 +81,8 @@ def test_a_session_has_each_acknowledged_message_once(seed: int) -> None:
         for name in NODES:
             await sim.node(name, agents={"writer": Writer(log)})
         longest_s = sim.rng.choice((45.0, 45.0, 150.0))
-        sim.storage_faults(late_write=0.05, undecided=0.02, stale_read=0.3, delay_s=(1.0, longest_s))
+        often = sim.rng.choice((0.01, 0.05))
+        sim.storage_faults(late_write=often, undecided=often / 2, stale_read=0.5, delay_s=(1.0, longest_s))
         for _ in range(3):
             await sim.sleep(sim.rng.uniform(0.0, 40.0))
             sim.crash(name := sim.rng.choice(NODES))
