@@ -238,9 +238,9 @@ class Bucket:
 
     async def entries(self, pattern: str = ">") -> tuple[Entry, ...]:
         """See `Store.entries`."""
-        return await self._entries(pattern)
+        return await self._entries(pattern, confirmed=False)
 
-    async def _entries(self, pattern: str, *, confirmed: bool = False) -> tuple[Entry, ...]:
+    async def _entries(self, pattern: str, *, confirmed: bool) -> tuple[Entry, ...]:
         last = partial(last_confirmed, self._transport) if confirmed else self._transport.last
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         subject = self._backend.pattern(pattern)
@@ -254,6 +254,8 @@ class Bucket:
                         f"bucket {self.name}: the entries of {pattern!r} did not all arrive within "
                         f"{self._timeout_s:g} s"
                     )
+                # The watch may be served by a replica that is cut off. A new one is placed on a random replica.
+                await changes._begin()  # pyright: ignore[reportPrivateUsage]
         return tuple(sorted((e for e in found.values() if not e.deleted), key=lambda entry: entry.revision))
 
     async def keys(self, pattern: str = ">") -> tuple[str, ...]:
