@@ -60,8 +60,13 @@ class _Store:
         self._bucket = bucket
         self._free = 0  # the revision of the empty value
 
-    async def get(self, key: str, *, confirmed: bool = False) -> Entry | None:
-        entry = await (get_confirmed(self._bucket, key) if confirmed else self._bucket.get(key))
+    async def get(self, key: str) -> Entry | None:
+        return self._held(await self._bucket.get(key))
+
+    async def get_confirmed(self, key: str) -> Entry | None:
+        return self._held(await get_confirmed(self._bucket, key))
+
+    def _held(self, entry: Entry | None) -> Entry | None:
         self._free = 0 if entry is None or entry.value else entry.revision
         return None if self._free else entry
 

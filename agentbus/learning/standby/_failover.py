@@ -13,6 +13,7 @@ from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, Unauthorized
 from ...storage import Bucket
 from ...storage._pending_write import OutcomeUnknown
+from ...storage._store_access import get_confirmed
 from ...storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
 from .._weight_serialization import Weights, pack
 from ..privacy._epsilon_accounting import Account, latest
@@ -282,9 +283,9 @@ class CoordinatorFailover:
 
     async def is_held(self) -> bool:
         """Return whether a coordinator is at work. A living coordinator renews its lease every second."""
-        first = await self._bucket.get(self._lease, confirmed=True)
+        first = await get_confirmed(self._bucket, self._lease)
         for _ in range(round(RENEWALS * CONFIG.renew_s / RETRY_S)):
-            entry = first and await self._bucket.get(self._lease, confirmed=True)
+            entry = first and await get_confirmed(self._bucket, self._lease)
             if first is None or entry is None or entry.revision != first.revision:
                 return entry is not None
             await asyncio.sleep(RETRY_S)

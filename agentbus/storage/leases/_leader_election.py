@@ -11,6 +11,7 @@ from ...errors import NotConnected, StorageFailed
 from ...messaging._site_placement import hub_of
 from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
 from ._codec import decode
 from ._holder_liveness import HolderLiveness
 from ._model import Holder, LeaseConfig
@@ -111,7 +112,8 @@ class LeaderElection:
         revision = None
         while not self._held.is_set():
             with suppress(StorageFailed, NotConnected):
-                entry = await self._bucket.get(self._key, confirmed=revision is None)
+                first = revision is None  # a renewal must be newer than the start of this call
+                entry = await (get_confirmed(self._bucket, self._key) if first else self._bucket.get(self._key))
                 if entry is not None:
                     holder = decode(entry.value).holder
                     # Only a living holder renews its lease.

@@ -25,6 +25,7 @@ from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, Storage
 from ...messaging._site_placement import hub_of
 from ...transports._stream_specs import STORAGE_S, default
 from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
 from ._model import Holder, LeaseConfig
 from ._service import Lease, Leases
 
@@ -197,8 +198,13 @@ class _ExpiringStore:
             cause = f": {self._error}" if self._error else ""
             raise StorageFailed(f"the bucket {BUCKET!r} has not worked for {UNAVAILABLE_S:g} s{cause}")
 
-    async def get(self, key: str, *, confirmed: bool = False) -> Entry | None:
-        entry = await self._bucket.get(key, confirmed=confirmed)
+    async def get(self, key: str) -> Entry | None:
+        return self._held(await self._bucket.get(key))
+
+    async def get_confirmed(self, key: str) -> Entry | None:
+        return self._held(await get_confirmed(self._bucket, key))
+
+    def _held(self, entry: Entry | None) -> Entry | None:
         self._free = 0 if entry is None or entry.value else entry.revision
         if entry is None or self._free:
             return None

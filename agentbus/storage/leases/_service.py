@@ -7,17 +7,18 @@ unavailable.
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Protocol, Self, TypeGuard
+from typing import Protocol, Self
 
 from ..._subjects import worker_number
 from ..._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
 from ...runtime._node_state import nodes
+from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
 from ._codec import decode, encode
 from ._machine import LeaseMachine
 from ._model import (
@@ -63,13 +64,11 @@ class LeaseStore(Protocol):
     async def delete(self, key: str, *, revision: int | None = None) -> object: ...
 
 
-class _ConfirmingStore(LeaseStore, Protocol):
-    async def get(self, key: str, *, confirmed: bool = False) -> LeaseEntry | None: ...
-
-
-def _confirms(store: LeaseStore) -> TypeGuard[_ConfirmingStore]:
-    """Return whether a store offers confirmed reads, which a user's own store need not."""
-    return "confirmed" in inspect.signature(store.get).parameters
+async def _get_confirmed(store: LeaseStore, key: str) -> LeaseEntry | None:
+    """Read a lease without the risk of a stale result. The reads of a user's own store must never be stale."""
+    if isinstance(store, Bucket):
+        return await get_confirmed(store, key)
+    return await getattr(store, "get_confirmed", store.get)(key)
 
 
 Judge = Callable[[Holder], bool]
@@ -363,8 +362,8 @@ class Leases:
         match effect:
             case Read():
                 entry = await self._store.get(key)
-                if (0 if entry is None else entry.revision) < held_at and _confirms(self._store):
-                    entry = await self._store.get(key, confirmed=True)  # a stale read must not end the lease
+                if (0 if entry is None else entry.revision) < held_at:
+                    entry = await _get_confirmed(self._store, key)  # a stale read must not end the lease
                 if entry is None:
                     return Found(record=None, revision=0)
                 record = decode(entry.value)

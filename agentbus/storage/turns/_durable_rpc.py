@@ -96,9 +96,8 @@ class DurableRpc(Rpc[Q, R]):
 async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], chosen: str) -> JournalReader[R]:
     """Store a request, and return a reader for its reply. `chosen` is the id that the request has chosen, if any."""
     shelf = ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
-    turn = (
-        chosen or ctx.message_id or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"
-    )  # a plain NATS client sends no id
+    # A plain NATS client sends no id.
+    turn = chosen or ctx.message_id or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"
     asked = TurnAsked(
         format=FORMAT,
         id=turn,
