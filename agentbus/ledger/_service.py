@@ -379,8 +379,13 @@ class Ledger(Agent):
             try:
                 first = await self._append([entry for entry, _ in batch], ctx)
             except LedgerInvalid as error:
-                self._break(error, batch, ctx)
+                ctx.log.error("another process has taken over the log", error=str(error), records=self.waiting)
+                self.broken = error
+                self._refuse(error, batch)
                 return
+            except asyncio.CancelledError:
+                self._refuse(Closed("the ledger has stopped, and the record may not have been written"), batch)
+                raise
             for index, (_, written) in enumerate(batch, first):
                 if written is not None and not written.done():
                     written.set_result(index)
@@ -396,7 +401,8 @@ class Ledger(Agent):
         """
         self._intake.take_begun(LONGEST_S)
         if self.lost > self._told_lost:
-            ctx.log.error("the log is behind: records were dropped", lost=self.lost - self._told_lost, all=self.lost)
+            why = "the log has ended" if self.broken else "the log is behind"
+            ctx.log.error(f"{why}: records were dropped", lost=self.lost - self._told_lost, all=self.lost)
             self._told_lost = self.lost
 
     async def _append(self, entries: list[bytes], ctx: Context) -> int:
@@ -414,11 +420,11 @@ class Ledger(Agent):
                 ctx.log.error("the log can't be written", waiting=self.waiting, error=str(error))
                 await asyncio.sleep(self.config.retry_s)
 
-    def _break(self, error: LedgerInvalid, batch: Sequence[Taken], ctx: Context) -> None:
-        """Stop writing because another process has taken over the log. Further records raise an error."""
-        ctx.log.error("another process has taken over the log", error=str(error), records=self.waiting)
-        self.broken = self._intake.shut = error
-        self._intake.idle.set()
+    def _refuse(self, error: AgentBusError, batch: Sequence[Taken]) -> None:
+        """Raise an error for the records that are waiting, and for all further records."""
+        self._intake.shut = error
+        if self.broken:
+            self._intake.idle.set()
         for _, written in (*batch, *self._intake.take(len(self._intake))):
             if written is not None and not written.done():
                 written.set_exception(error)

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from agentbus import AgentBusError, Node
-from agentbus.errors import DeadlineExceeded, LedgerInvalid, StorageFailed
+from agentbus.errors import Closed, DeadlineExceeded, LedgerInvalid, StorageFailed
 from agentbus.ledger import COSIGNATURE, Ed25519, InBucket, Key, Kind, Ledger, Log, Record, Witness
 from agentbus.ledger._codec import read_record
 from agentbus.ledger._log_store import FencedBucket
@@ -57,7 +57,7 @@ def test_a_log_keeps_each_acknowledged_record_once_and_goes_on(seed: int) -> Non
 
         async def append(writer: Ledger) -> None:
             subject = str(next(numbers))
-            with suppress(DeadlineExceeded):
+            with suppress(Closed, DeadlineExceeded):
                 acknowledged[subject] = await writer.append(record(subject))
 
         running = {role: await start(role) for role in ("witness", "ledger")}
@@ -219,5 +219,22 @@ def test_a_ledger_stops_soon_although_its_store_does_not_answer() -> None:
         began_s = sim.now()
         await sim.stop("n")
         assert sim.now() - began_s < 10
+
+    Simulation(1).run(scenario)
+
+
+def test_a_waiting_append_fails_when_the_node_stops_during_an_outage() -> None:
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("host", agents=[writer := ledger()])
+        sim.storage_faults(undecided=1.0, delay_s=(600, 600))
+        appends = []
+        for subject in ("in the batch", "in the queue"):
+            appends.append(asyncio.create_task(writer.append(record(subject))))
+            await sim.sleep(0.1)
+        await sim.stop("host")
+        for append in appends:
+            with pytest.raises(Closed, match="may not have been written"):
+                await append
+        await sim.sleep(2)  # the last attempt notices that the connection is closed
 
     Simulation(1).run(scenario)

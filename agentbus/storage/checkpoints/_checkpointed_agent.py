@@ -8,6 +8,7 @@ logged.
 
 from __future__ import annotations
 
+import asyncio
 from typing import ClassVar, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
@@ -140,7 +141,11 @@ class CheckpointedAgent(Agent):
     @on_stop
     async def save_at_the_end(self, ctx: Context) -> None:
         """Save one last time. Raises the errors of `save_checkpoint`."""
-        await self.save_checkpoint(ctx)
+        try:
+            await self.save_checkpoint(ctx)
+        except (StorageFailed, NotConnected, asyncio.CancelledError):
+            ctx.log.error("the last checkpoint was not saved, so the changes since the previous one may be lost")
+            raise
 
     async def save_checkpoint(self, ctx: Context) -> None:
         """Save now if the state has changed since the last save, or if the node has reconnected since then.
