@@ -82,7 +82,7 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
         with pytest.raises(StorageFull):
             await there.put("more", bytes(500))
         # The second connection may not purge, like an agent with an identity.
-        links = [NatsTransport(cluster.url_of(0), makes_streams=allowed) for allowed in (True, False)]
+        links = [NatsTransport(cluster.url_of(0), restricted=restricted) for restricted in (False, True)]
         try:
             for link in links:
                 await link.connect()

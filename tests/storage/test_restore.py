@@ -9,7 +9,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from structlog.testing import capture_logs
 
 from agentbus import Node
-from agentbus.errors import Conflict
+from agentbus.errors import Conflict, StorageFailed
 from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.transport import StreamSpec
@@ -107,10 +107,11 @@ async def test_a_follower_of_a_log_receives_what_is_stored_after_the_restore(bro
     assert received == [b"kept", b"lost", b"new", b"newer"]
 
 
-async def test_an_update_does_not_match_another_write_with_the_same_revision(broker):
+@pytest.mark.parametrize("write", [Bucket.create, Bucket.put])
+async def test_an_update_does_not_match_another_write_with_the_same_revision(broker, write):
     bucket = await broker.bucket()
     await broker.back_up()
-    revision = await bucket.create("a", b"Ada")
+    revision = await write(bucket, "a", b"Ada")
     async with broker.restoring() as link:
         assert await (await Bucket.open(link, "seats")).create("a", b"Grace") == revision
     with pytest.raises(Conflict, match="restore"):
@@ -118,6 +119,26 @@ async def test_an_update_does_not_match_another_write_with_the_same_revision(bro
     entry = await bucket.get("a")
     assert entry.value == b"Grace"
     await bucket.update("a", b"Alan", entry.revision)
+
+
+async def test_modify_is_not_applied_twice_if_a_restart_forgets_its_id(broker):
+    link, other = await broker.link(), await broker.bucket()
+    bucket = await Bucket.open(link, "seats")
+
+    def lose_the_acknowledgement(old):
+        (replies,) = (each for each in link._interests.table.values() if each.subject.endswith(".r.*"))
+        receive, connections = replies.receiver, link.statistics().reconnects
+        replies.receiver = lambda *reply: link.statistics().reconnects > connections and receive(*reply)
+        return (old or b"") + b"a"
+
+    async with other.watch() as changes:
+        modifying = asyncio.create_task(bucket.modify("a", lose_the_acknowledgement))
+        first = await anext(changes)
+    await other.update("a", b"ab", first.revision)
+    await asyncio.to_thread(broker.server.restart, kill=False)
+    with pytest.raises(StorageFailed, match="may or may not have been stored"):
+        await modifying
+    assert (await other.get("a")).value == b"ab"
 
 
 async def test_a_lease_ends(broker):

@@ -367,7 +367,8 @@ class NatsConnection(asyncio.Protocol):
             raise WireError("INFO that is not a JSON object") from error
 
     def error_received(self, text: str) -> None:
-        self._error = text
+        if not text.lower().startswith("permissions violation"):  # that error does not end the connection
+            self._error = text
         self._owner.server_error(text)
 
     def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:

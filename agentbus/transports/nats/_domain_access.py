@@ -35,13 +35,14 @@ class DomainAccess:
     _storing: StreamPublisher
     _reading: StreamMessageApi
     _restores: RestoreDetector
+    _restricted: bool
     _log: Any
     _consumers: int
     _views: dict[str, Self] | None = None
 
     def _attach(self, stream: JetStream) -> None:
         """Use this JetStream client for all stored messages."""
-        self._stream = stream
+        self._stream, stream.restricted = stream, self._restricted
         self._restores = RestoreDetector(stream, lambda: self._links.links, self._log)
         self._storing = StreamPublisher(stream, self._restores)
         self._reading = StreamMessageApi(stream)

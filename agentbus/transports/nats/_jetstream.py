@@ -85,15 +85,17 @@ class JetStream:
     Attributes:
         routes: The replacements for prefixes of subjects, for example to address another domain.
         hint: A sentence that explains why another domain may not answer.
+        restricted: Whether the connection is limited to a role, which usually may not purge.
         used: The names of the streams that this client has opened or followed, in the order of their first use.
     """
 
-    __slots__ = ("_bursts", "_denied", "_made", "_making", "hint", "inbox", "routes", "used", "wire")
+    __slots__ = ("_bursts", "_denied", "_made", "_making", "hint", "inbox", "restricted", "routes", "used", "wire")
 
     def __init__(self, wire: JetStreamTransport, inbox: ApiInbox | None = None) -> None:
         self.wire = wire
         self.routes: dict[str, str] = {}
         self.hint = ""
+        self.restricted = False
         self.used: dict[str, None] = {}
         self._denied: set[str] = set()  # the calls that this connection may not make
         self._made: dict[str, StreamSpec] = {}

@@ -93,7 +93,7 @@ async def confirmed(jetstream: JetStream, stream: str, ask: Callable[[], Awaitab
 
 async def _commit_nothing(jetstream: JetStream, stream: str, what: str, deadline: float) -> bool:
     """Make the stream's leader commit an entry without an effect. Return False if that is not permitted."""
-    if not jetstream.wire.makes_streams:
+    if jetstream.restricted:
         return False
     try:
         await jetstream.api_if_permitted(f"STREAM.PURGE.{stream}", _PURGE_NOTHING, what, deadline)

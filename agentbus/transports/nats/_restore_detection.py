@@ -54,7 +54,7 @@ class RestoreDetector:
     def __init__(self, jetstream: JetStream, connection: Callable[[], int] = int, log: Any = None) -> None:
         self.restores: Counter[str] = Counter()
         self._jetstream = jetstream
-        self._connection = connection
+        self.connection = connection
         self._log = log or get_logger("agentbus.nats")
         self._last: dict[str, tuple[KnownMessage, int]] = {}  # by subject, with the connection that has seen it
         self._logged_for = 0
@@ -68,15 +68,15 @@ class RestoreDetector:
         if len(self._last) >= REMEMBERED:
             del self._last[next(iter(self._last))]
         known = KnownMessage(stream, subject, sequence, message_id, self.restores[stream])
-        self._last[subject] = (known, self._connection())
+        self._last[subject] = (known, self.connection())
 
     async def expects_lost(self, subject: str, expected: int, deadline: float) -> bool:
         """Return whether a compare-and-set expects a message that a restore has removed.
 
-        This sends requests only for the first write to a subject after a reconnect. Raises as `check` does.
+        Only the first write to a subject after a reconnect or a restore is checked. Raises as `check` does.
         """
         known, connection = self._last.get(subject, (None, 0))
-        if known is None or connection == self._connection():
+        if known is None or (connection, known.restores) == (self.connection(), self.restores[known.stream]):
             return False
         try:
             lost = await self.check(known, deadline)
@@ -98,8 +98,8 @@ class RestoreDetector:
             return False
         if known.restores == self.restores[known.stream]:
             self.restores[known.stream] += 1
-        if self._logged_for != self._connection():
-            self._logged_for = self._connection()
+        if self._logged_for != self.connection():
+            self._logged_for = self.connection()
             self._log.error(
                 "the broker has lost stored messages, probably because it was restored from a backup",
                 stream=known.stream,

@@ -86,7 +86,7 @@ class StorageMonitor:
         for number in count():
             await asyncio.sleep(INTERVAL_S)
             streams = self._streams
-            if not self._jetstream.used and not self._jetstream.wire.makes_streams:
+            if not self._jetstream.used and self._jetstream.restricted:
                 continue  # a role may ask only about the realm's own streams
             with suppress(AgentBusError):  # the connection was lost, and the next one is probed again
                 if self._links.link is not None and not await _works(self._jetstream, streams[number % len(streams)]):

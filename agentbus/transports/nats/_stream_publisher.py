@@ -112,9 +112,7 @@ class StreamPublisher:
             )
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
-        stored = _acknowledgement(reply, what)
-        self._restores.remember(stored.stream, subject, stored.sequence, message_id)
-        return stored
+        return _acknowledgement(reply, what)
 
     async def store(
         self,
@@ -178,8 +176,7 @@ class StreamPublisher:
             )
         stored = _adjacent(reply["stream"], reply["seq"], len(batch), duplicate=duplicate)
         for (write, headers), each in zip(batch, stored, strict=True):
-            if write.expected is not None:
-                self._restores.remember(each.stream, write.subject, each.sequence, headers[MESSAGE_ID])
+            self._restores.remember(each.stream, write.subject, each.sequence, headers[MESSAGE_ID])
         return stored
 
     async def _decide(
@@ -198,6 +195,8 @@ class StreamPublisher:
             expectations: The expected sequence number of each subject that has one.
         """
 
+        connections: set[int] = set()  # those on which the write was sent
+
         async def refuse_after_restore() -> None:
             for subject, expected in expectations.items():
                 if await self._restores.expects_lost(subject, expected, deadline):
@@ -205,6 +204,7 @@ class StreamPublisher:
                         f"{what}, because the broker has lost the expected message, probably in a restore. Read the "
                         "value again before you retry."
                     )
+            connections.add(self._restores.connection())
 
         async def attempt() -> dict[str, Any] | ApiError:
             try:
@@ -224,6 +224,12 @@ class StreamPublisher:
         if isinstance(outcome, ApiError) and _last_sequence(outcome) <= max(expectations.values(), default=0):
             outcome = await confirmed(self._stream, outcome.stream, attempt, deadline)
         if isinstance(outcome, ApiError):
+            # A restarted server has forgotten the ids of overwritten messages, unless other replicas remember them.
+            if len(connections) > 1 and await self._stream.replicas(outcome.stream, deadline) == 1:
+                raise StorageFailed(
+                    f"a write to {message[0]!r} may or may not have been stored. The connection was lost during the "
+                    "write, and another write has followed. Read the value again before you retry."
+                )
             raise Conflict(
                 f"{what}, as another write came first ({outcome.reason}). Read the value again before you retry."
             )

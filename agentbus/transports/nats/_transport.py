@@ -420,8 +420,14 @@ class NatsTransport(DomainAccess):
         """See `Transport.store`."""
         timeout_s = storage_timeout_s(self, timeout_s)
         if not headers and expected is None and ttl_s is None and not among:
-            return await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
-        return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
+            stored = await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
+        else:
+            stored = await self._storing.store_marked(
+                subject, body, message_id, headers, expected, among, ttl_s, timeout_s
+            )
+        if expected is not None or subject.startswith("$KV."):  # a later compare-and-set may expect this message
+            self._restores.remember(stored.stream, subject, stored.sequence, message_id)
+        return stored
 
     def together(self, subject: str) -> StoreBatcher | None:
         """Return the object that batches the messages stored on a subject, or None. See `BatchingTransport.together`.
