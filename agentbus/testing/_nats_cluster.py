@@ -275,9 +275,12 @@ class Cluster:
             "listen": f"{_HOST}:{self._ports[index]}",
             "server_name": self._name(index),
             "authorization": {"user": "agentbus", "password": self._password},
-            "jetstream": {"store_dir": str(folder / "jetstream"), "max_mem": 256 << 20, "max_file": 8 << 30},
+            "jetstream": {},
             **self._settings,
         }
+        if isinstance(settings["jetstream"], Mapping):
+            storage = {"store_dir": str(folder / "jetstream"), "max_mem": 256 << 20, "max_file": 8 << 30}
+            settings["jetstream"] = {**storage, **settings["jetstream"]}
         if len(self) > 1:
             login = f"route:{self._route_password}"
             settings["cluster"] = {

@@ -7,6 +7,7 @@ import socket
 
 import pytest
 
+from agentbus import Node
 from agentbus.errors import ServerFailed
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster
@@ -89,3 +90,10 @@ def test_a_free_port_is_given_to_nobody_else_and_takes_a_server() -> None:
     assert len(set(ports)) == 100
     assert not others & set(ports)
     socket.create_server(("127.0.0.1", ports[0])).close()
+
+
+async def test_jetstream_settings_are_added_to_the_servers_own_store(tmp_path):
+    async with Cluster(1, folder=tmp_path, settings={"jetstream": {"sync_interval": "always"}}) as cluster:
+        async with Node(cluster.url) as node:
+            await Bucket.open(node.transport, "seats")
+        assert list(tmp_path.rglob("KV_agentbus_seats"))
