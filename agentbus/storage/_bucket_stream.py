@@ -5,6 +5,7 @@ Reference: NATS ADR-8 (key-value store).
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable, Sequence
 
@@ -36,6 +37,12 @@ class BucketStream:
         self._transport = transport
         self._prefix = f"$KV.{bucket}."
         self._new_id = new_id
+        self._loop: asyncio.AbstractEventLoop | None = None  # looking it up costs a system call
+
+    def now(self) -> float:
+        """See `Backend.now`."""
+        self._loop = self._loop or asyncio.get_running_loop()
+        return self._loop.time()
 
     def new_id(self) -> str:
         """See `Backend.new_id`."""
@@ -47,14 +54,15 @@ class BucketStream:
             writes = [self._message(change) for change in changes]
             batch = await self._transport.store_all(writes, message_id=write_id, timeout_s=timeout_s)
             return tuple(each.sequence for each in batch)
-        write = self._message(changes[0])
+        change = changes[0]
+        body, headers = _content(change)
         stored = await self._transport.store(
-            write.subject,
-            write.body,
+            self.subject(change.key),
+            body,
             message_id=write_id,
-            headers=write.headers,
-            expected=write.expected,
-            ttl_s=write.ttl_s,
+            headers=headers,
+            expected=change.expected,
+            ttl_s=change.ttl_s,
             timeout_s=timeout_s,
         )
         return (stored.sequence,)
@@ -91,9 +99,11 @@ class BucketStream:
         return self._prefix + check_subject(pattern, pattern=True, what="pattern of keys")
 
     def _message(self, change: Put | Delete) -> Write:
+        body, headers = _content(change)
         subject = self.subject(change.key)
-        if isinstance(change, Delete):
-            return Write(
-                subject=subject, body=b"", headers={OPERATION: "DEL"}, expected=change.expected, ttl_s=change.ttl_s
-            )
-        return Write(subject=subject, body=change.value, expected=change.expected, ttl_s=change.ttl_s)
+        return Write(subject=subject, body=body, headers=headers, expected=change.expected, ttl_s=change.ttl_s)
+
+
+def _content(change: Put | Delete) -> tuple[bytes, dict[str, str] | None]:
+    """Return the body and the headers of a change's message."""
+    return (b"", {OPERATION: "DEL"}) if isinstance(change, Delete) else (change.value, None)

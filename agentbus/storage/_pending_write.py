@@ -14,8 +14,7 @@ Nothing here runs in the background, so a write is never sent again after its ca
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from math import inf
 from typing import NamedTuple, Protocol
 
@@ -60,6 +59,10 @@ class Backend(Protocol):
     timeout_s: float
     remembers_ids_s: float
 
+    def now(self) -> float:
+        """Return the event loop's time."""
+        ...
+
     def new_id(self) -> str:
         """Return a new id for a write."""
         ...
@@ -87,6 +90,8 @@ class PendingWrite:
     Attributes:
         undecided: Whether the write was sent, and `send` must be called again to learn the outcome.
     """
+
+    __slots__ = ("_backend", "_forgotten_s", "_id", "_revisions", "changes", "undecided")
 
     def __init__(self, backend: Backend, changes: Sequence[Put | Delete], *, prefix: str = "") -> None:
         self.changes = changes
@@ -118,22 +123,26 @@ class PendingWrite:
             self.undecided = False
         return self._revisions
 
-    async def _attempt(self, timeout_s: float) -> tuple[int, ...]:
-        time, memory_s = asyncio.get_running_loop().time, self._backend.remembers_ids_s
+    def _attempt(self, timeout_s: float) -> Awaitable[tuple[int, ...]]:
+        now, memory_s = self._backend.now(), self._backend.remembers_ids_s
         repeated = self._forgotten_s is not None
         if self._forgotten_s is None:
-            self._forgotten_s = time() + memory_s
-        guard = next((index for index, change in enumerate(self.changes) if change.expected is not None), None)
-        if guard is None:
-            left_s = self._forgotten_s - time()
-            if repeated and left_s <= 0:
-                raise self._unknown("repeating it now could store it twice")
-            return await self._backend.write(self.changes, self._id, min(timeout_s, left_s) if memory_s else timeout_s)
+            self._forgotten_s = now + memory_s
+        for index, change in enumerate(self.changes):
+            if change.expected is not None:
+                # Within one call, only a store with ids repeats a write.
+                return self._write_guarded(index, timeout_s, self._forgotten_s if repeated or memory_s else inf)
+        left_s = self._forgotten_s - now
+        if repeated and left_s <= 0:
+            raise self._unknown("repeating it now could store it twice")
+        return self._backend.write(self.changes, self._id, min(timeout_s, left_s) if memory_s else timeout_s)
+
+    async def _write_guarded(self, guard: int, timeout_s: float, forgotten_s: float) -> tuple[int, ...]:
+        """Send a conditional write. From the time `forgotten_s`, its conflict may be with itself."""
         try:
             return await self._backend.write(self.changes, self._id, timeout_s)
         except Conflict:
-            # Within one call, only a store with ids repeats a write.
-            if time() < self._forgotten_s or not (repeated or memory_s):
+            if self._backend.now() < forgotten_s:
                 raise
             return await self._recognize(guard)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from ..transports._stream_specs import STORAGE_S
@@ -49,6 +50,9 @@ class _OwnStore:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+
+    def now(self) -> float:
+        return asyncio.get_running_loop().time()
 
     def new_id(self) -> str:
         return ""

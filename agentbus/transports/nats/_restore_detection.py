@@ -67,7 +67,7 @@ class RestoreDetector:
             return
         if len(self._last) >= REMEMBERED:
             del self._last[next(iter(self._last))]
-        known = KnownMessage(stream, subject, sequence, message_id, self.restores[stream])
+        known = KnownMessage(stream, subject, sequence, message_id, self.restores.get(stream, 0))
         self._last[subject] = (known, self.connection())
 
     async def expects_lost(self, subject: str, expected: int, deadline: float) -> bool:
