@@ -156,7 +156,7 @@ class PublishMixin(Sender):
             plain: send only the protobuf bytes, for clients that do not use agentbus. Requires `subject`.
             subject: the NATS subject to publish on, which can be any subject. Requires `plain`.
             timeout_s: how long to wait for the stream to acknowledge a durable event, or for a congested connection to
-                accept more data. The defaults are 30 s and 5 s. A handler's deadline shortens both.
+                accept more data. The defaults are 30 s and 5 s, respectively. A handler's deadline shortens both.
             budget: the name of a budget, which is a spending limit for calls to language models. The model calls that
                 the event causes are charged to this budget. The default is the budget of the message being handled.
 

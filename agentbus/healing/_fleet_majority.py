@@ -43,5 +43,5 @@ class FleetMajority:
         seen = len(members & (count.answered | count.without_healer if count.can_store else count.answered))
         if 2 * seen > len(members) or (2 * seen == len(members) and count.can_store):
             return ""
-        cannot_store = ", and cannot store" if 2 * seen == len(members) else ""
+        cannot_store = ", and cannot store data" if 2 * seen == len(members) else ""
         return f"this node reaches only {seen} of {len(members)} nodes{cannot_store}"

@@ -74,7 +74,7 @@ REQUESTED = "requested"
 MAX_REMEMBERED = 4096
 RETRY_S = 1.0
 """Seconds until a plan that hit a limit is retried."""
-_REMEDY = "Repair the network, or start the missing nodes again. If they are gone for good, move their work by hand."
+_REMEDY = "Repair the network, or restart the missing nodes. If they are permanently lost, move their work manually."
 _UNREACHABLE = (FAILED, SILENT)
 """The faults that a broken uplink causes. They do not count against a node at another site."""
 _UPLINK_FAULTS = (*_UNREACHABLE, SLOW, ERRING, OVERLOADED)

@@ -112,6 +112,6 @@ class FencedWriter:
 
 def _fenced() -> LedgerInvalid:
     return LedgerInvalid(
-        "another process is writing this log and has taken over, or the broker was restored from a backup. Make sure "
-        "that the log has one writer, and open it again."
+        "another process has taken over this log, or the broker was restored from a backup. Make sure that only one "
+        "process writes the log, and open the log again."
     )

@@ -124,8 +124,8 @@ class LogStore(Files, Protocol):
 class InBucket:
     """Stores a log in a key-value bucket on the broker. On NATS, JetStream provides the bucket.
 
-    If two processes have opened the same log, the first one that writes goes on, and all writes of the other one raise
-    `LedgerInvalid`. The same happens to a writer whose last write the broker has lost in a restore from a backup.
+    If two processes have opened the same log, the process that writes first continues, and the other process gets
+    `LedgerInvalid` for every write. A writer also gets this error if a restore from a backup has lost its last write.
 
     Args:
         name: The bucket's name.

@@ -62,8 +62,8 @@ class Ledger(Agent):
     Attributes:
         log: The underlying `Log`.
         refused: Maps the name of each witness that refuses to cosign this log to the reason, an `Outcome`.
-        broken: None, unless another process has taken over the log, or the broker has lost records in a restore. In
-            that case, this attribute holds the error, and the agent writes no more records.
+        broken: The error that has stopped the log, or None. The agent writes no more records after another process has
+            taken over the log, or after the broker has lost records in a restore.
 
     Raises:
         ConfigurationError: `config.quorum` exceeds the number of witnesses, or a witness's key is not of the kind
@@ -401,7 +401,7 @@ class Ledger(Agent):
         """
         self._intake.take_begun(LONGEST_S)
         if self.lost > self._told_lost:
-            why = "the log has ended" if self.broken else "the log is behind"
+            why = "the log has stopped" if self.broken else "the log is behind"
             ctx.log.error(f"{why}: records were dropped", lost=self.lost - self._told_lost, all=self.lost)
             self._told_lost = self.lost
 

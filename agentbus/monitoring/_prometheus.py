@@ -77,7 +77,7 @@ OF_NODE = {
     "malformed": ("malformed_frames", "Frames that could not be decoded or verified."),
     "lost": ("lost_messages", "Live messages that could not be sent, and durable events that an outbox dropped."),
     "unconfirmed": ("unconfirmed_messages", "Live messages that may have been lost with a connection."),
-    "storage_outages": ("storage_outages", "Times that the node was connected to a cluster, but could not store."),
+    "storage_outages": ("storage_outages", "Times that the node was connected to a cluster, but could not store data."),
     "unhandled": ("unhandled_messages", "Messages for which there was no agent or behavior."),
     "coalesced": ("coalesced_messages", "Messages that reached a queue group in a shared frame."),
 }

@@ -189,7 +189,7 @@ class NodeStatistics:
 
     Attributes:
         frames_sent, frames_received, messages_sent, malformed, lost: See `BusCounters`.
-        storage_outages: How often the node was connected to a cluster, but could not store for several seconds.
+        storage_outages: How often the node was connected to a cluster, but could not store data for several seconds.
         unconfirmed: An upper bound on the live messages that did not reach the broker because the connection was lost
             just after they were sent.
         unhandled: Messages for an agent that has no behavior for their type, and messages that this node sent to an

@@ -36,7 +36,7 @@ class Journal:
         job: The job.
         limits: The storage limits of each stream. The default is the same as for `ShardConfig.limits`. The number of
             replicas comes from `ShardJob.replicas`, and not from these limits.
-        timeout_s: The timeout of one operation. The default outlasts two leader elections. Behind a site's uplink,
+        timeout_s: The timeout of one operation. The default covers two leader elections. Behind a site's uplink,
             the default is 5 s.
     """
 

@@ -133,8 +133,8 @@ class ShardScheduler(Generic[S]):
         if self._restored:  # Supervision does not restart an agent for an `AgentBusError`.
             raise RuntimeError(
                 f"the logs of job {self._job.name!r} have lost entries, probably because the broker was restored from "
-                "a backup. The worker reads them again when it restarts. Store the inputs that came after the backup "
-                "again."
+                "a backup. The worker reads the logs again when it restarts. Resubmit the inputs that were stored "
+                "after the backup."
             )
         for task in self._tasks:
             if task.done() and not task.cancelled():

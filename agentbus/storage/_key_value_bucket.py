@@ -83,7 +83,7 @@ class Bucket:
             replicas: The number of copies in a cluster, 1 to 5. By default, a new bucket gets three, or as many as the
                 servers can hold.
             max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
-            timeout_s: The timeout of each operation. The default outlasts two leader elections. For a bucket behind a
+            timeout_s: The timeout of each operation. The default covers two leader elections. For a bucket behind a
                 site's uplink, the default is 5 s.
             new_id: Generates message ids. By default they are random.
             shrink: Whether to lower `history`, `replicas` and `max_bytes` of an existing bucket if you pass smaller
@@ -146,8 +146,8 @@ class Bucket:
         """
         if confirmed and not isinstance(self._transport, ConfirmedReading):
             raise ConfigurationError(
-                f"{type(self._transport).__name__} cannot confirm reads. Give it the method last_confirmed, as "
-                "NatsTransport has, or read without confirmed=True."
+                f"{type(self._transport).__name__} cannot confirm reads. Implement last_confirmed, as "
+                "NatsTransport does, or read without confirmed=True."
             )
         entry = await self._last(key, confirmed=confirmed)
         return None if entry is None or entry.deleted else entry

@@ -142,7 +142,7 @@ class PendingWrite:
         change = self.changes[guard]
         found = await self._backend.latest(change.key, confirmed=True)
         if found is None or not self._wrote(found, guard):
-            raise self._unknown("the key has changed since")
+            raise self._unknown("the key has changed in the meantime")
         first = found.entry.revision - guard
         return tuple(range(first, first + len(self.changes)))
 

@@ -151,12 +151,12 @@ class Cluster:
         self._processes[index].send_signal(signal.SIGCONT)
 
     def partition(self, first: Collection[int], second: Collection[int], *, one_way: bool = False) -> None:
-        """Silently hold the traffic between two groups of servers, in addition to earlier partitions.
+        """Silently hold back the traffic between two groups of servers, in addition to earlier partitions.
 
         Clients still reach every server. A server that is in neither group still reaches both groups.
 
         Args:
-            one_way: Hold only the traffic that the first group sends to the second group.
+            one_way: Hold back only the traffic that the first group sends to the second group.
 
         Raises:
             ConfigurationError: The cluster does not run with ``partitions=True``, or the groups are invalid.
@@ -172,7 +172,7 @@ class Cluster:
             relays.hold(product(second, first))
 
     def heal(self) -> None:
-        """End all partitions. Held traffic arrives late, and the servers reconnect in the background.
+        """End all partitions. Traffic that was held back arrives late, and the servers reconnect in the background.
 
         Raises:
             ConfigurationError: The cluster does not run with ``partitions=True``.

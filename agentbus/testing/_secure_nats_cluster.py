@@ -90,7 +90,7 @@ class RealmCluster(Cluster):
         for number, line in enumerate(lines):
             if line.startswith(_CLUSTER):
                 return "\n".join(lines[:number] + lines[number + 1 :]), json.loads(line.removeprefix(_CLUSTER))
-        raise ConfigurationError(f"{path} has no line for the cluster. Use the file as `agentbus realm init` wrote it.")
+        raise ConfigurationError(f"{path} has no cluster setting. Use the unmodified file from `agentbus realm init`.")
 
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
         transport = Identity(self._operator).connection(self.url_of(index))

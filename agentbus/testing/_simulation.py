@@ -263,9 +263,9 @@ class Simulation:
         Args:
             late_write: The probability that a write is stored only after a delay, so that its caller may time out.
                 Until then, other writes to the same key wait.
-            undecided: The probability that a write finds its key blocked for a delay, by a write that is never stored.
+            undecided: The probability that a write is delayed by another write to its key that is never stored.
                 nats-server reports this with the code 10164.
-            stale_read: The probability that a read of a key returns the state of up to 16 s earlier, as a deposed
+            stale_read: The probability that a read of a key returns a value that is up to 16 s old, as a former
                 leader does. A read with ``confirmed=True`` is never stale.
             delay_s: The minimum and maximum of those delays in seconds, drawn for each fault.
 

@@ -329,7 +329,7 @@ class Transport(Protocol):
             among: A subject pattern. If it is given, `expected` is compared with the newest message that matches the
                 pattern. Concurrent writes then conflict even if they go to different subjects within the pattern.
             ttl_s: The time to live in whole seconds, at least 1. It requires `StreamSpec.message_ttl`.
-            timeout_s: The timeout in seconds. The default outlasts two elections of a stream's leader.
+            timeout_s: The timeout in seconds. The default covers two elections of a stream's leader.
 
         Raises:
             Conflict: The last sequence number is not `expected`. Nothing was stored.

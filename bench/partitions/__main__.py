@@ -1,7 +1,7 @@
-"""Run three hosts and three nats-servers under network faults, and check the promises about stored state.
+"""Run three hosts and three nats-servers under network faults, and check the guarantees for stored state.
 
 A run needs Linux, root, iproute2 and nftables. It uses only network namespaces that it creates and removes itself.
-The exit status is 1 if a promise is broken, and 2 if the run could not be carried out.
+The exit status is 1 if a guarantee is violated, and 2 if the run could not be completed.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--faults", nargs="+", choices=FAULTS, default=[*FAULTS], metavar="NAME", help="the faults (default: all)")
+    add("--faults", nargs="+", choices=FAULTS, default=[*FAULTS], metavar="NAME", help="faults to run (default: all)")
     add("--identities", action="store_true", help="use a realm with identities")
     add("--folder", type=Path, help="a new folder for the history and the logs (default: a new temporary folder)")
-    add("--duration", type=float, metavar="SECONDS", help="the duration of each fault; a short one hides long pauses")
-    add("--fake-confirmed-reads", action="store_true", help="break a promise: record plain reads as confirmed reads")
-    add("--recheck", type=Path, metavar="FOLDER", help="only check the history of an earlier run; needs no root")
-    add("--check", action="store_true", help="also exit with status 1 if a figure misses its limit")
+    add("--duration", type=float, metavar="SECONDS", help="duration of each fault (short faults hide long pauses)")
+    add("--fake-confirmed-reads", action="store_true", help="test the checker: record plain reads as confirmed")
+    add("--recheck", type=Path, metavar="FOLDER", help="only check the history of an earlier run (needs no root)")
+    add("--check", action="store_true", help="also exit with status 1 if a pause exceeds its limit")
     return parser.parse_args(argv)
 
 

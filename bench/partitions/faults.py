@@ -36,7 +36,7 @@ FAULTS = {
     "minority": Fault("host 1 is cut off from the other hosts", 35, _AROUND_HOST_1),
     "server-alone": Fault("server 1 is cut off from the other servers", 35, _between(["s1"], ["s2", "s3"])),
     "one-way": Fault("server 1 receives nothing from the other servers", 30, (("s2", "s1"), ("s3", "s1"))),
-    "bridge": Fault("servers 1 and 3 reach each other in neither direction", 50, _between(["s1"], ["s3"])),
+    "bridge": Fault("servers 1 and 3 cannot reach each other", 50, _between(["s1"], ["s3"])),
     "client-cut": Fault("the agents of host 1 are cut off from server 1", 25, _between(["a1"], ["s1"])),
     "loss": Fault("30% of the packets between host 1 and the others are lost", 25, _AROUND_HOST_1, percent=30),
     "pause-agents": Fault("the agents of host 1 are paused", 25, signal=("a1", SIGSTOP)),

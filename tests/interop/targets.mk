@@ -42,7 +42,7 @@ interop-install: $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS)) wasi-compiler chro
 sites: $(READY)  ## a hub and its sites across outages of the uplink
 	$(BIN)/python -m pytest $(wildcard tests/interop/check_site*.py) $(ARGS)
 
-partitions: $(READY) network-tools  ## one fault of bench.partitions, in network namespaces (needs root)
+partitions: $(READY) network-tools  ## one network partition between three hosts, in network namespaces (needs root)
 	$(BIN)/python -m pytest tests/interop/check_partitions.py $(ARGS)
 
 workers: $(READY)  ## worker processes with a gateway, the dashboard and one identity

@@ -130,8 +130,9 @@ class Session:
     async def add(self, *said: Said) -> None:
         """Store messages atomically, and return when they are stored.
 
-        If an earlier tool call has no result, a placeholder result is added. After `StorageFailed` or a cancellation
-        you can repeat the call, and nothing is stored twice. The next write to the session first completes such a call.
+        If an earlier tool call has no result, a placeholder result is added. After `StorageFailed` or a cancellation,
+        you can repeat the call, and nothing is stored twice. The session completes the interrupted write before it
+        starts the next write.
 
         Raises:
             SessionFull: The messages do not fit. Nothing was stored.

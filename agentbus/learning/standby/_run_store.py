@@ -76,7 +76,7 @@ class RunStore:
             The address of the content that is no longer needed, or an empty string.
 
         Raises:
-            Conflict: another coordinator has written there. If the cause is `OutcomeUnknown`, the other coordinator
+            Conflict: another coordinator has written this key. If the cause is `OutcomeUnknown`, the other coordinator
                 may have continued from this record.
             StorageFailed: the storage is full, or has refused the write for another reason.
         """

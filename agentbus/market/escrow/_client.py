@@ -81,8 +81,8 @@ class EscrowClient:
         speaker: The `Context` or `Node` on whose behalf the client sends its requests.
         ledger: The name of the ledger.
         timeout_s: The timeout of a call, including all attempts.
-        attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt. A query gets 1.5 s more,
-            because a majority of the broker's servers must confirm its answer.
+        attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt. Each attempt of a query
+            gets an extra 1.5 s, because a majority of the broker's servers must confirm its answer.
     """
 
     def __init__(

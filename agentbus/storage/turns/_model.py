@@ -77,8 +77,8 @@ def cancelled() -> TurnCancelled:
 def withdrawn() -> StorageFailed:
     """Return the error of a turn that was ended before any process had claimed it."""
     return StorageFailed(
-        "the turn was not accepted, because the storage did not respond or the agent's process was lost. Its handler "
-        "has not run and never will, so send the request again."
+        "the turn was not accepted, because the storage did not respond or the agent's process was lost. The handler "
+        "has not run and never will. Send the request again."
     )
 
 

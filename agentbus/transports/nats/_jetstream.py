@@ -227,7 +227,7 @@ class JetStream:
             self.wire.note(
                 "stream",
                 f"stream {spec.name!r} has only {replicas} of {spec.limits.replicas} replicas ({shortage}), so it may "
-                "stop when a server is lost. Add servers or storage, and then pass replicas=3.",
+                "become unavailable when a server fails. Add servers or storage, and then pass replicas=3.",
             )
         return None
 

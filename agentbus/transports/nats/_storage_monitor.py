@@ -106,11 +106,11 @@ class StorageMonitor:
                 if not searches:
                     self._jetstream.wire.note(
                         CANNOT_STORE,
-                        f"this node cannot store through {link.where}, because no majority of servers answers. Check "
-                        "the servers and the links between them. Live messages may still flow.",
+                        f"this node cannot store data through {link.where}, because no majority of servers responds. "
+                        "Check the servers and the links between them. Live messages may still be delivered.",
                     )
                 if better := await self._better_server(link.where, streams, failed):
-                    self._links.move(link, better, f"it is cut off from its cluster, and {better} is not")
+                    self._links.move(link, better, f"the server is cut off from its cluster, but {better} works")
                     return
                 searches += 1
             await asyncio.sleep(1.0 + backoff_s(searches, 0.5, LONGEST_PAUSE_S, random=self._rng.random))

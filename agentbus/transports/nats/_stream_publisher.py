@@ -231,7 +231,7 @@ class StreamPublisher:
                     "write, and another write has followed. Read the value again before you retry."
                 )
             raise Conflict(
-                f"{what}, as another write came first ({outcome.reason}). Read the value again before you retry."
+                f"{what}, because another write came first ({outcome.reason}). Read the value again before you retry."
             )
         return outcome
 

@@ -187,7 +187,7 @@ class NatsTransport(DomainAccess):
 
     @property
     def storage_outages(self) -> int:
-        """How often the transport was connected to a cluster, but could not store for several seconds."""
+        """How often the transport was connected to a cluster, but could not store data for several seconds."""
         return self._faults.counts.get(CANNOT_STORE, 0)
 
     @property
