@@ -379,7 +379,11 @@ class Ledger(Agent):
             try:
                 first = await self._append([entry for entry, _ in batch], ctx)
             except LedgerInvalid as error:
-                ctx.log.error("another process has taken over the log", error=str(error), records=self.waiting)
+                ctx.log.error(
+                    "another process has taken over the log, or the broker has lost records",
+                    error=str(error),
+                    records=self.waiting,
+                )
                 self.broken = error
                 self._refuse(error, batch)
                 return

@@ -130,11 +130,14 @@ def test_no_increment_is_lost(play: Play) -> None:
 def test_no_increment_is_lost_when_the_broker_is(play: Play) -> None:
     async def scenario(world: World) -> None:
         buckets = [await opened(world) for _ in range(2)]
-        halfway = asyncio.Event()
+        halfway, unknown = asyncio.Event(), []
 
         async def increment(bucket: Bucket) -> None:
             for number in range(60):
-                await bucket.modify("n", lambda old: b"%d" % (int(old or b"0") + 1), timeout_s=60.0)
+                try:
+                    await bucket.modify("n", lambda old: b"%d" % (int(old or b"0") + 1), timeout_s=60.0)
+                except StorageFailed as error:  # the restart has made the broker forget the write's id
+                    unknown.append(error)
                 if number == 20:
                     halfway.set()
 
@@ -146,7 +149,9 @@ def test_no_increment_is_lost_when_the_broker_is(play: Play) -> None:
             await world.start()
         entry = await buckets[0].get("n")
         assert entry is not None
-        assert (entry.value, entry.revision) == (b"120", 120)
+        assert len(unknown) <= len(buckets)
+        assert all("may or may not have been stored" in str(error) for error in unknown)
+        assert 120 - len(unknown) <= int(entry.value) == entry.revision <= 120
 
     play(scenario)
 

@@ -105,6 +105,18 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
 
 
 @pytest.mark.slow
+async def test_a_user_who_may_not_purge_gets_confirmed_reads_without_a_warning():
+    limited = {"user": "clerk", "password": "secret", "permissions": {"publish": {"deny": ["$JS.API.STREAM.PURGE.>"]}}}
+    cluster = Cluster(3)
+    cluster._settings["authorization"] = {"users": [{"user": "agentbus", "password": cluster._password}, limited]}
+    async with cluster, Node(f"nats://clerk:secret@{cluster.url_of(0).partition('@')[2]}") as node:
+        bucket = await Bucket.open(node.transport, "seats")
+        await bucket.put("a", b"Ada")
+        assert (await bucket.get("a", confirmed=True)).value == b"Ada"
+        assert "permission" not in node.transport.statistics().errors
+
+
+@pytest.mark.slow
 async def test_a_node_leaves_a_server_that_is_cut_off_unless_it_knows_no_other():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url) as mobile:
         first = mobile.transport.server_name

@@ -172,6 +172,20 @@ async def test_the_only_writer_of_a_checkpoint_goes_on_and_a_fenced_writer_stays
         assert (await Checkpoints(await broker.bucket()).load("till")).state == state
 
 
+async def test_a_replaced_writer_that_saves_first_after_the_restore_does_not_fence_its_successor(broker):
+    replaced, current = Checkpoints(await broker.bucket()), Checkpoints(await broker.bucket())
+    await replaced.save("till", b"1")
+    await broker.back_up()
+    await current.claim("till")
+    await current.save("till", b"200")
+    await broker.restore()
+    await replaced.save("till", b"1")
+    await current.save("till", b"201")
+    with pytest.raises(Conflict):
+        await replaced.save("till", b"2")
+    assert (await current.load("till")).state == b"201"
+
+
 async def test_a_writer_that_claims_after_the_restore_fences_the_earlier_writer(broker):
     first, running = Checkpoints(await broker.bucket()), Checkpoints(await broker.bucket())
     await first.save("till", b"1")

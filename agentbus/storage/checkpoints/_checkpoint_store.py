@@ -55,24 +55,29 @@ class _CheckpointWriter:
     """The state of the saves of one name since its last load.
 
     Attributes:
-        prefix: The start of the ids of this writer's saves.
+        name: Identifies this writer at the start of the ids of its saves.
+        predecessors: The names of the writers whose checkpoints the load has found.
+        saved: Whether a save was acknowledged, which has fenced those writers.
         loaded_revision, loaded_s: The revision and the broker's time of the newest write that the load has found.
         pending: The last save while its outcome is unknown, with the contents that it gives to its slot.
         fenced: Whether another writer has taken the name.
     """
 
     slots: list[_Slot]
-    prefix: str
+    name: str
+    predecessors: set[str]
     loaded_revision: int
     loaded_s: float
     pending: tuple[PendingWrite, _Slot] | None = None
+    saved: bool = False
     fenced: bool = False
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def follows(self, head: Version) -> bool:
         """Return whether this writer or a predecessor has written a head. A restore makes revisions alone ambiguous."""
-        own = head.write_id is not None and head.write_id.startswith(self.prefix)
-        return own or (head.entry.revision <= self.loaded_revision and head.time_s <= self.loaded_s)
+        author = _author(head)
+        known = author is not None and (author == self.name or (self.saved and author in self.predecessors))
+        return known or (head.entry.revision <= self.loaded_revision and head.time_s <= self.loaded_s)
 
 
 class Checkpoints:
@@ -193,7 +198,7 @@ class Checkpoints:
             raise PayloadTooLarge(
                 f"checkpoint {name!r} is too large, at {len(state)} bytes. Raise max_bytes, or keep less state"
             )
-        return PendingWrite(self._backend, changes, prefix=writer.prefix), _Slot(0, number, len(chunks))
+        return PendingWrite(self._backend, changes, prefix=f"{writer.name}~"), _Slot(0, number, len(chunks))
 
     async def _send(self, writer: _CheckpointWriter) -> int:
         """Send the pending save, and return its number. The save stays pending while its outcome is unknown."""
@@ -205,6 +210,7 @@ class Checkpoints:
             if not write.undecided:
                 writer.pending = None
         writer.slots[slot.number % self._keep] = _Slot(revisions[-1], slot.number, slot.chunks)
+        writer.saved = True
         return slot.number
 
     async def _heads(self, name: str, *, confirmed: bool) -> list[Version | None]:
@@ -216,7 +222,8 @@ class Checkpoints:
     def _new_writer(self, heads: list[Version | None]) -> _CheckpointWriter:
         revision = max((head.entry.revision for head in heads if head), default=0)
         time_s = max((head.time_s for head in heads if head), default=-inf)
-        return _CheckpointWriter([_slot(head) for head in heads], f"{self._backend.new_id()}-", revision, time_s)
+        authors = {author for head in heads if head and (author := _author(head))}
+        return _CheckpointWriter([_slot(head) for head in heads], self._backend.new_id(), authors, revision, time_s)
 
     async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
         heads = await self._heads(name, confirmed=confirmed)
@@ -255,6 +262,11 @@ class Checkpoints:
     async def _chunks(self, key: str, head: Head, *, confirmed: bool) -> list[bytes | None]:
         found = [await self._backend.latest(f"{key}.{at}", confirmed=confirmed) for at in range(head.chunks)]
         return [None if chunk is None or chunk.entry.deleted else chunk.entry.value for chunk in found]
+
+
+def _author(head: Version) -> str | None:
+    """Return the name of a head's writer, or None if its id has no name."""
+    return (head.write_id or "").rpartition("~")[0] or None
 
 
 def _slot(found: Version | None) -> _Slot:

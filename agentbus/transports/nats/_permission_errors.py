@@ -54,6 +54,11 @@ class PermissionErrorTracker:
                 self._asked.popitem(last=False)
         replies.append(reply)
 
+    def awaits(self, text: str) -> bool:
+        """Return whether an ``-ERR`` line denies a recorded request."""
+        found = _SAID.search(text)
+        return found is not None and found[2] in self._asked
+
     def said(self, text: str) -> None:
         """Handle an ``-ERR`` line from the server."""
         found = _SAID.search(text)
