@@ -21,6 +21,7 @@ class FleetMajority:
     def __init__(self, knowledge: Knowledge) -> None:
         self._knowledge = knowledge
         self._removed: set[str] = set()
+        self._before_minority: set[str] | None = None  # the members when this node found itself in a minority
 
     @property
     def members(self) -> set[str]:
@@ -36,9 +37,15 @@ class FleetMajority:
         """Stop counting these nodes until they return."""
         self._removed = (self._removed | nodes) & self._knowledge.epochs.keys()
 
+    def record(self, *, majority: bool) -> None:
+        """Record the result of a roll call."""
+        self._before_minority = None if majority else self._before_minority or self.members
+
     def refusal(self, count: Counted) -> str:
         """Return why no work may be moved after this roll call, or an empty string if work may be moved."""
         members = self.members | self._knowledge.local_nodes()
+        if self._before_minority and not count.can_store:  # New nodes must not turn a cut-off side into a majority.
+            members &= self._before_minority
         # A node without a healer cannot answer. The view is trusted for such a node only if the broker works.
         seen = len(members & (count.answered | count.without_healer if count.can_store else count.answered))
         if 2 * seen > len(members) or (2 * seen == len(members) and count.can_store):

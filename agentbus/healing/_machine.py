@@ -25,7 +25,7 @@ Source: Kephart and Chess, "The vision of autonomic computing", IEEE Computer 20
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from dataclasses import dataclass, replace
 
 from ..faults import ERRING, FAILED, OVERLOADED, SILENT, SLOW
@@ -334,10 +334,10 @@ class HealingMachine:
         able = self.knowledge.local_nodes() - self.knowledge.quarantined_nodes() - {trouble.life.node}
         return rendezvous(f"{trouble.id}/{action.name}", able)
 
-    def _target(self, trouble: Trouble, action: Action) -> str:
+    def _target(self, trouble: Trouble, action: Action, silent: Set[str] = frozenset()) -> str:
         if not isinstance(action, Rehost):
             return ""
-        able = self.knowledge.local_nodes() - self._out() - {trouble.life.node}
+        able = self.knowledge.local_nodes() - self._out() - {trouble.life.node} - silent
         key = f"{trouble.life.agent}@{trouble.life.node}"
         order = least_loaded(key, able, self._load) if action.by == "load" else rendezvous(key, able)
         return order[0] if order else ""
@@ -347,6 +347,7 @@ class HealingMachine:
     def _counted(self, count: Counted, now: float) -> list[Effect]:
         """Perform, hold back or resume re-hostings after a roll call."""
         refusal, move = self.fleet.refusal(count), count.move
+        self.fleet.record(majority=not refusal)
         if not refusal:
             self.fleet.remove(self.fleet.members - count.answered - self.knowledge.alive.keys())
         if move is None:
@@ -362,6 +363,9 @@ class HealingMachine:
         if move.trouble.kind == FAILED and node in count.answered and node not in self.knowledge.alive:
             refusal = refusal or "the node answers again"
         if not refusal:
+            if move.target and move.target not in count.answered | count.without_healer:  # It has failed too.
+                silent = self.knowledge.local_nodes() - count.answered - count.without_healer
+                move = replace(move, target=self._target(move.trouble, move.action, silent))
             return [move]
         self._turns.cancel(move)
         self._held[move.trouble.id] = move

@@ -376,7 +376,9 @@ class Healer(Agent):
             while True:
                 await asyncio.sleep(ANSWERS_S)
                 count = Counted(move=move, answered=frozenset(answered), without_healer=others)
-                if not refusal(count) or healers & self._knowledge.local_nodes() <= answered or ctx.now() >= until_s:
+                awaited = healers & self._knowledge.local_nodes() - answered
+                decided = not refusal(count) and (move is None or move.target not in awaited)
+                if decided or not awaited or ctx.now() >= until_s:
                     break
         finally:
             self._roll_calls = [one for one in self._roll_calls if one is not answered]

@@ -24,7 +24,7 @@ from agentbus.healing._model import (
     Tick,
 )
 from agentbus.healing._service import _can_store
-from agentbus.membership import Membership, local
+from agentbus.membership import Membership, lan, local
 from agentbus.testing import Cluster, Simulation
 from tests.nats_server import NatsServer
 from tests.waiting import until
@@ -247,3 +247,28 @@ async def test_a_node_whose_server_is_a_deposed_leader_cannot_store() -> None:
         cluster.partition({0}, {1, 2})
         assert not await _can_store(host.context, 1.5)
         cluster.heal()
+
+
+@pytest.mark.parametrize("can_store", [False, True])
+def test_new_nodes_make_a_minority_the_majority_only_if_it_can_store(can_store: bool) -> None:
+    driver = Driver(5, can_store=can_store)
+    driver.lose("n2", "n3", "n4")
+    for node in NODES[5:7]:
+        driver.regain(node)
+    driver.wait(100.0)
+    assert sorted(driver.moved) == (["n2", "n3", "n4"] if can_store else [])
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_work_is_not_moved_to_a_node_that_has_failed_at_the_same_time(seed: int) -> None:
+    async def scenario(sim: Simulation) -> None:
+        moved: list[str] = []
+        for name in "abcde":
+            healer = Healer(config=HealingConfig.lan(faulty=3), on_rehost=lambda _, node, __: moved.append(node))
+            await sim.node(name, agents={f"membership-{name}": Membership(lan()), f"healer-{name}": healer})
+        await sim.sleep(20)
+        sim.crash("a")
+        sim.crash("b")
+        await sim.until(lambda: set(moved) == {"a", "b"}, every_s=1.0)
+
+    Simulation(seed).run(scenario)

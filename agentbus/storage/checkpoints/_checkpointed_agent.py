@@ -66,6 +66,7 @@ class CheckpointedAgent(Agent):
     __saved: bytes | None = None
     __saved_at: float = 0.0
     __reconnects: int = 0
+    __replaced: bool = False
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
@@ -134,6 +135,9 @@ class CheckpointedAgent(Agent):
         try:
             await self.save_checkpoint(ctx)
         except Conflict:
+            if not self.__replaced:
+                ctx.log.error("another agent with this name has taken over its checkpoints, so this one cannot save")
+            self.__replaced = True
             raise
         except (StorageFailed, NotConnected) as error:
             ctx.log.warning("checkpoint not saved", error=str(error))

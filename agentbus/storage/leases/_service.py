@@ -108,7 +108,11 @@ class Lease:
 
     @property
     def sure(self) -> bool:
-        """Whether this agent holds the lease, and renewed it so recently that no other agent can consider it stale."""
+        """Whether this agent holds the lease, and renewed it so recently that no other agent can consider it stale.
+
+        A later run of the same holder takes the lease over at once. If two running processes use one holder name, both
+        can therefore be sure for a moment.
+        """
         return self._machine.sure(asyncio.get_running_loop().time())
 
     async def held(self, *, timeout_s: float) -> int:
