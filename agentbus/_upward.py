@@ -18,8 +18,11 @@ from .errors import ConfigurationError
 
 _EXPORTS = {
     # Features of higher layers.
+    "agentbus._healing_services": ("healing_services",),
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
+    "agentbus.detection._accusation_checks": ("Reproducer",),
+    "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
@@ -39,6 +42,7 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger as FilteringBoundLogger
 
+    from ._healing_services import healing_services as healing_services
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._handler_context import Context as Context
     from .agents._middleware import Middleware as Middleware
@@ -47,6 +51,8 @@ if TYPE_CHECKING:
     from .conversations.sessions import session as session
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
+    from .detection._accusation_checks import Reproducer as Reproducer
+    from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.turns._entry_points import DurableRpc as DurableRpc

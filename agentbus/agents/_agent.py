@@ -35,8 +35,12 @@ class Agent:
         description: a short description of the agent, which is shown together with the version. The default is the
             first line of the class's docstring.
         named_after_node: whether the default name of the agent is the node's name instead of the class's name.
+        singleton: set this to True in your class to run the agent on only one node at a time. The other nodes that
+            host an agent with the same name stand by, and one of them takes over if that node fails. Any other value
+            has no effect.
         __agentbus_singleton__: for an agent that must exist only once, a string that explains why. If the string is not
-            empty, ``agentbus run --workers`` refuses to start the agent, and shows the string.
+            empty, ``agentbus run`` refuses to start the agent in several workers, and shows the string. Unlike
+            `singleton`, this attribute does not prevent a copy on another node, and provides no failover.
     """
 
     behaviors: ClassVar[Behaviors] = Behaviors()
@@ -46,6 +50,11 @@ class Agent:
     description: ClassVar[str] = ""
     named_after_node: ClassVar[bool] = False
     __agentbus_singleton__: ClassVar[str] = ""
+    __agentbus_service__: ClassVar[bool] = False  # whether this is one of the services that self-healing needs
+    __agentbus_no_failover__: ClassVar[str] = ""  # why the class cannot be a `singleton`
+
+    if TYPE_CHECKING:  # A value would become the default of a dataclass field with the same name.
+        singleton: ClassVar[bool] = False
 
     if not TYPE_CHECKING:
 
@@ -58,6 +67,10 @@ class Agent:
         super().__init_subclass__(**kwargs)
         if not isinstance(vars(cls).get("behaviors", cls.behaviors), Behaviors):
             raise DefinitionError(f"{cls.__qualname__}.behaviors is reserved by `Agent`. Rename your attribute.")
+        if is_singleton(cls) and (
+            reason := "every node needs its own" if cls.__agentbus_service__ else cls.__agentbus_no_failover__
+        ):
+            raise DefinitionError(f"{cls.__qualname__} cannot be a singleton, because {reason}. Remove `singleton`.")
         unwrap(cls)
         bring(cls, Agent)
         cls.behaviors = specs_of(cls)
@@ -73,6 +86,11 @@ class Agent:
             AgentNotFound: no method of that name has a policy.
         """
         return policy_of(self, name)
+
+
+def is_singleton(agent: Agent | type[Agent]) -> bool:
+    """Whether the agent's class has ``singleton = True``."""
+    return getattr(agent if isinstance(agent, type) else type(agent), "singleton", None) is True
 
 
 def default_name(kind: type[Agent]) -> str:
@@ -111,11 +129,11 @@ def policy_of(agent: Agent, name: str) -> PolicyState:
     return state
 
 
-def again(agent: Agent) -> Agent:
+def again(agent: Agent, replace: Callable[[Any], Any] = lambda value: value) -> Agent:
     """Creates a successor of the agent from its original constructor arguments, for use in another simulated
-    process.
+    process. `replace` is applied to each argument.
     """
-    fresh = _fresh(agent)
+    fresh = _fresh(agent, replace)
     vars(agent)["__followed_by__"] = fresh
     return fresh
 
@@ -159,9 +177,9 @@ def kept(agent: Agent, name: str, make: Callable[[], T]) -> T:
     return value
 
 
-def _fresh(agent: Agent) -> Agent:
+def _fresh(agent: Agent, replace: Callable[[Any], Any] = lambda value: value) -> Agent:
     args, kwargs = vars(agent)["__made_of__"]
-    fresh = type(agent)(*args, **kwargs)
+    fresh = type(agent)(*map(replace, args), **{name: replace(value) for name, value in kwargs.items()})
     vars(fresh)["__policies__"] = vars(agent).setdefault("__policies__", {})  # policy settings survive a restart
     return fresh
 

@@ -15,13 +15,15 @@ from ..bidding._awarded_jobs import ActiveContract, Contract
 from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
 from ..content._public_api import Content
+from ..messaging._bus import Bus
 from ..messaging._inbound_message import Inbound, is_traceparent
 from ..messaging._sending_port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
 from ..observability._counters import ActivityTracker, NodeStatistics
-from ..peers import Electorate, PeerView
+from ..peers import Electorate, PeerId, PeerView
 from ..transports._interface import Transport
 from ._agent_and_node_views import AgentView
+from ._healing_hooks import HealingHooks
 from ._request_and_gather import Speaker
 
 R = TypeVar("R")
@@ -282,6 +284,25 @@ class Context(Speaker):
         """
         return self._host.electorate
 
+    async def accuse(self, agent: PeerId | str, kind: str, evidence: str = "") -> None:
+        """Accuse an agent of a fault that this agent has observed. The call returns before the verdict.
+
+        The other nodes check the evidence with their reproducer for `kind`. If enough of them confirm the fault, the
+        healing rules apply. For example, an agent that is convicted of ``"lying"`` is quarantined and restarted. A node
+        whose accusations are refuted repeatedly is convicted itself. If the accused agent is not running, the
+        accusation is dropped with a warning.
+
+        Args:
+            agent: the accused agent. A name is enough if only one running agent has that name.
+            kind: the kind of fault, such as ``"lying"``.
+            evidence: the data that a reproducer needs to check the claim. The default limit is 1,024 bytes.
+
+        Raises:
+            ConfigurationError: the node runs without healing, it has no reproducer for `kind`, several running agents
+                have the name, or the evidence is too large.
+        """
+        await self._host.port.bus.shared(HealingHooks).accuse(self._host, agent, kind, evidence)
+
     def hear_decisions(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
         """Subscribes `take` to the bidding decisions of this node's agents, and returns a function that unsubscribes.
         `take` must not block.
@@ -453,6 +474,11 @@ class Context(Speaker):
             return None
         deadline = inbound.frame.deadlines_ms[self._index]
         return inbound.received_s + deadline / 1000 - self.now() if deadline else None
+
+
+def bus_of(ctx: Context) -> Bus:
+    """Return the bus of a context's node. The services of agentbus keep their per-node state there."""
+    return ctx._port().bus  # pyright: ignore[reportPrivateUsage]
 
 
 class _RenamedContext(Context):

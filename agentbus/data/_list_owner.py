@@ -45,6 +45,7 @@ class ListOwner(Agent):
     description: ClassVar[str] = "Finds common entries with a private list."
     named_after_node: ClassVar[bool] = True
     __agentbus_singleton__: ClassVar[str] = "each copy would count the tested entries separately"
+    __agentbus_no_failover__ = "a standby would not know the tested entries, which are stored in a local folder"
 
     def __init__(
         self,

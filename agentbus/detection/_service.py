@@ -11,7 +11,8 @@ from typing import ClassVar
 from .._validation import number
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
-from ..agents._handler_context import Context
+from ..agents._handler_context import Context, bus_of
+from ..agents._healing_hooks import HealingHooks
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
@@ -100,6 +101,7 @@ class Detection(Agent):
     """
 
     __agentbus_singleton__ = "a node has one vote in a verdict"
+    __agentbus_service__ = True
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
@@ -191,10 +193,12 @@ class Detection(Agent):
         self._reproductions = AccusationChecker(
             reproducers, self.config, ctx.log, lambda case: quorum.needed(case, ctx.now()), self._found
         )
+        bus_of(ctx).shared(HealingHooks).detect_with(self.accuse, reproducers.keys(), self.config.evidence_bytes)
 
     @on_stop
     async def close(self, ctx: Context) -> None:
         """Cancel the running checks."""
+        bus_of(ctx).shared(HealingHooks).detect_with(None)
         if self._reproductions is not None:
             await self._reproductions.close()
 

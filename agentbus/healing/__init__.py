@@ -4,7 +4,9 @@ can be restarted, *re-hosted* (its work moves to another node), put on *probatio
 probation or quarantined. A standing applies to one run of the agent's node. Each run is identified by its start time,
 which is called the *epoch*.
 
-* Host a `Healer` on every node, and configure it with `HealingConfig`. A healer is a `StandingView`.
+* Pass ``healing=True``, or settings as `Healing`, to `agentbus.run` or `agentbus.Node`.
+* To wire the services by hand, host a `Healer` on every node, and configure it with `HealingConfig`. A healer is a
+  `StandingView`.
 * Write your own rules with `Policy`, `on_fault` and `Known`. The actions are `Quarantine`, `Restart`, `Rehost`, `Shed`,
   `Probation` and `Rejoin`.
 * Implement `Effector` to restart and re-host agents in your own way.
@@ -18,11 +20,13 @@ from ._fault_knowledge import Known
 from ._model import Action, Probation, Quarantine, Rehost, Rejoin, Restart, Shed, Trouble
 from ._policy import Policy, on_fault
 from ._service import Healer
+from ._settings import Healing
 
 __all__ = [
     "Action",
     "Effector",
     "Healer",
+    "Healing",
     "HealingConfig",
     "Known",
     "Policy",

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Mapping
 
+from .._subjects import node_of
 from ..peers import PeerId, Standing
 from ._config import HealingConfig
 from ._model import Belief, Life, Trouble
@@ -87,6 +88,10 @@ class Knowledge:
     def local_nodes(self) -> set[str]:
         """Return the live nodes at this node's site."""
         return {node for node in self.alive if self.is_local(node)}
+
+    def voters(self) -> set[str]:
+        """Return the live nodes that have a vote. The worker processes of a node share one vote."""
+        return {node_of(node) for node in self.alive}
 
     def is_over(self, life: Life) -> bool:
         """Return whether the node has restarted since that epoch."""
@@ -169,12 +174,16 @@ class Knowledge:
         otherwise 1.
         """
         weight = 1.0
-        for belief in self._of(peer):
+        for belief in self._of(peer) if self._beliefs else ():
             if belief.standing is Standing.QUARANTINED:
                 return 0.0
             on_probation = belief.standing is Standing.PROBATION
             weight = min(weight, (self.config.probation_weight if on_probation else 1.0) * (1.0 - belief.shed))
         return weight
+
+    def doubts(self, epoch: int) -> bool:
+        """Return whether any agent of the node with that epoch has less than full trust."""
+        return any(known == epoch for _, known in self._beliefs)
 
     def quarantined_nodes(self) -> set[str]:
         """Return the live nodes that have an agent in quarantine."""

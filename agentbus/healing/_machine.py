@@ -28,6 +28,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from dataclasses import dataclass, replace
 
+from .._subjects import node_of
 from ..faults import ERRING, FAILED, OVERLOADED, SILENT, SLOW
 from ..peers import Standing
 from ._action_failover import ActionFailover, least_loaded, rendezvous
@@ -462,7 +463,7 @@ class HealingMachine:
         if event.by not in self.knowledge.alive or event.by in self.knowledge.quarantined_nodes():
             return []
         # Step 2: wait until enough nodes agree, because a single node may lie.
-        witnesses = self._voices.hear(belief, event.by, now)
+        witnesses = self._voices.hear(belief, node_of(event.by), now)  # The workers of a node share one vote.
         known = self.knowledge.belief(life)
         if len(witnesses) < self.config.voices() or not self._voices.adds(belief, known):
             return []

@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, TypeVar, cast
 
 from .._validation import signature_of
-from ..errors import DefinitionError
+from ..errors import ConfigurationError, DefinitionError
 from ..faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
+from ._config import HealingConfig
 from ._fault_knowledge import Known
 from ._model import Action, Probation, Quarantine, Rehost, Restart, Shed, Trouble
 
@@ -140,6 +141,18 @@ class Policy:
         """Put the agent on probation, and restart it if the fault keeps recurring."""
         doubted = [Probation()]
         return [*doubted, Restart(reason=_again(fault, known))] if _escalates(fault, known) else doubted
+
+
+def check_policy(given: object, owner: str) -> None:
+    """Raise `ConfigurationError` unless the value is None or can plan actions."""
+    if given is None or (hasattr(given, "plan") and not isinstance(given, type)):
+        return
+    if isinstance(given, HealingConfig):
+        remedy = "Pass the settings as Healer(config=...)"
+    else:
+        remedy = f"Pass an instance, such as {given.__name__ if isinstance(given, type) else 'Policy'}()"
+    kind = "class" if isinstance(given, type) else type(given).__name__
+    raise ConfigurationError(f"{owner}: the policy must be a Policy, but it is a {kind}. {remedy}.")
 
 
 def _escalates(fault: Trouble, known: Known) -> bool:

@@ -36,6 +36,10 @@ class RequestHost(Protocol):
         """Return whether this node knows of a fault of that agent or its node."""
         ...
 
+    def agents_to_rehost(self, life: Life) -> list[str]:
+        """Return the name of each agent that needs a new host after a fault."""
+        ...
+
     def is_peer(self, node: str, epoch: int, ctx: Context) -> bool:
         """Return whether that node is alive in that epoch, and is not quarantined."""
         ...
@@ -48,7 +52,6 @@ class RequestHost(Protocol):
 @dataclass(frozen=True, slots=True)
 class _UnconfirmedRequest:
     action: str
-    agent: str
     trouble: Trouble
     by: str
     by_epoch: int
@@ -89,7 +92,7 @@ class RestartRequestHandler:
         if len(self._pending) >= MAX_PENDING:
             return
         until_s = ctx.now() + self._host.config.turn_s
-        asked = _UnconfirmedRequest(action, request.agent, trouble, request.by, request.by_epoch, until_s)
+        asked = _UnconfirmedRequest(action, trouble, request.by, request.by_epoch, until_s)
         self._pending.setdefault(key, asked)
         await self.look(ctx)
 
@@ -108,15 +111,20 @@ class RestartRequestHandler:
                 await self._answer(asked.action, asked.trouble, refused, ctx)
 
     async def _do(self, asked: _UnconfirmedRequest, ctx: Context) -> None:
-        trouble, restart, rehost = asked.trouble, self._host.on_restart, self._host.on_rehost
-        if asked.action == "restart" and restart is not None:
+        trouble, rehost = asked.trouble, self._host.on_rehost
+        if asked.action == "restart":
+            await self.restart_now(trouble, ctx)
+        elif rehost is not None:
+            for agent in self._host.agents_to_rehost(trouble.life):
+                if await self._call("rehost", partial(rehost, agent, trouble.life.node, trouble.reason), trouble, ctx):
+                    await self._answer("rehost", trouble, "hosted here", ctx)
+
+    async def restart_now(self, trouble: Trouble, ctx: Context) -> None:
+        """Restart this node for a fault that needs no further confirmation."""
+        if (restart := self._host.on_restart) is not None:
             # Log first, because the callback may end the process.
             await self._answer("restart", trouble, "restarting", ctx)
-            await self._call("restart", partial(restart, asked.agent, trouble.reason), trouble, ctx)
-        elif asked.action == "rehost" and rehost is not None:
-            call = partial(rehost, asked.agent, trouble.life.node, trouble.reason)
-            if await self._call("rehost", call, trouble, ctx):
-                await self._answer("rehost", trouble, "hosted here", ctx)
+            await self._call("restart", partial(restart, trouble.life.agent, trouble.reason), trouble, ctx)
 
     def _is_done(self, key: str, ctx: Context) -> bool:
         return ctx.now() - self._done.get(key, -1e18) < self._host.config.restart_s

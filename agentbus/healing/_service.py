@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
@@ -17,14 +18,17 @@ from agentbus._backoff import backoff_s
 from .._subjects import Subjects, check_name
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
-from ..agents._handler_context import Context
+from ..agents._handler_context import Context, bus_of
+from ..agents._healing_hooks import HealingHooks
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
-from ..faults import PEER_EVENT_KIND_LEFT, Fault, PeerEvent
+from ..faults import FAILED, PEER_EVENT_KIND_LEFT, Fault, PeerEvent
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import full_name
 from ..messaging._site_placement import HUB, site_of
-from ..peers import Electorate, PeerId, Standing
+from ..peers import Electorate, Peer, PeerId, Standing
+from ..runtime._peer_tags import fails_over, is_service
+from ..runtime._withdrawal import Withdrawal
 from ..transports._interface import StreamLimits, last_confirmed
 from ._codec import (
     HealingAction,
@@ -67,7 +71,7 @@ from ._model import (
     Told,
     Trouble,
 )
-from ._policy import Policy
+from ._policy import Policy, check_policy
 from ._restart_requests import RestartRequestHandler
 
 WAITING = 1024
@@ -125,6 +129,8 @@ EVERYBODY = "everybody"
 """The topic for requests to all healers. A node with this name would receive them twice, which is harmless."""
 MAX_EFFECTS = 64
 """The maximum number of concurrent restarts and re-hostings."""
+MAX_GONE = 256
+"""The number of ended nodes whose agents are remembered."""
 ANSWERS_S = 0.02
 """Seconds between two checks of the answers to a roll call."""
 
@@ -159,7 +165,9 @@ class Healer(Agent):
         on_restart: a function that is called as ``on_restart(agent, reason)`` when this node must restart. Without this
             function, requests to restart are refused.
         on_rehost: a function that is called as ``on_rehost(agent, node, reason)`` when this node must take over an
-            agent from another node. Without this function, such requests are ignored. The work of a sharded job
+            agent from another node. After a node has failed, the function is called for each of that node's agents,
+            except singletons and the services of self-healing. If the node had only these services, the function is
+            called once, with an empty name. Without this function, such requests are ignored. The work of a sharded job
             (`agentbus.sharding`) moves automatically, and does not need this function.
         load: a function that takes a node's name and returns the node's load, or None if the load is unknown.
             ``Rehost(by="load")`` uses this function to choose the new node.
@@ -169,6 +177,7 @@ class Healer(Agent):
     """
 
     __agentbus_singleton__ = "each copy would repeat every action"
+    __agentbus_service__ = True
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(
@@ -182,6 +191,7 @@ class Healer(Agent):
         load: Callable[[str], float | None] = lambda node: None,
         electorate: Electorate | None = None,
     ) -> None:
+        check_policy(policy, "Healer")
         self._policy = policy or Policy()
         self.config = config or HealingConfig()
         self.effector = effector
@@ -196,6 +206,8 @@ class Healer(Agent):
         self._hosting = RestartRequestHandler(self)
         self._answered: set[str] = set()
         self._roll_calls: list[set[str]] = []  # the answers to each roll call in progress
+        self._peers: Sequence[Peer] = ()
+        self._agents: dict[tuple[str, int], list[Peer]] = {}  # the last known agents of each run of a node
         self._pulls = 0
         self._next_pull_s = 0.0
 
@@ -221,10 +233,14 @@ class Healer(Agent):
         self._knowledge.site = self._knowledge.sites[ctx.node] = site_of(ctx.transport)
         self._knowledge.at_hub = self._knowledge.site == HUB
         self._machine = HealingMachine(ctx.node, self._policy, self._knowledge, self._load)
+        bus_of(ctx).standings = self
+        bus_of(ctx).shared(HealingHooks).given_up = partial(self._given_up, ctx)
         await self._look(ctx)
 
     @on_stop
     async def _end(self, ctx: Context) -> None:
+        if bus_of(ctx).standings is self:
+            bus_of(ctx).standings = bus_of(ctx).shared(HealingHooks).given_up = None
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -258,11 +274,15 @@ class Healer(Agent):
 
     async def _look(self, ctx: Context) -> None:
         """Feed the nodes that have joined or left since the previous check into the state machine."""
-        there = {ctx.node: ctx.epoch}
-        for peer in ctx.peers.alive():
+        peers = ctx.peers.alive()
+        if peers is self._peers and isinstance(peers, tuple):  # A view returns the same tuple until a peer changes.
+            return
+        self._peers, there = peers, {ctx.node: ctx.epoch}
+        for peer in peers:
             there[peer.node] = max(peer.id.epoch, there.get(peer.node, 0))
             if peer.node != ctx.node:
                 self._knowledge.sites[peer.node] = peer.site
+        self._remember_agents(peers)
         known = dict(self._knowledge.alive)
         if there == known:
             return
@@ -272,6 +292,28 @@ class Healer(Agent):
         for node, epoch in there.items():
             if known.get(node) != epoch:
                 await self._step(Arrived(node=node, epoch=epoch), ctx)
+
+    def _remember_agents(self, peers: Sequence[Peer]) -> None:
+        agents: dict[tuple[str, int], list[Peer]] = {}
+        for peer in peers:
+            agents.setdefault((peer.node, peer.id.epoch), []).append(peer)
+        gone = [(run, known) for run, known in self._agents.items() if run not in agents]
+        self._agents = dict(gone[-MAX_GONE:]) | agents
+
+    def agents_to_rehost(self, life: Life) -> list[str]:
+        """Return the name of each agent that needs a new host after a fault. An empty name stands for the node."""
+        known = [peer for peer in self._agents.get((life.node, life.epoch), ()) if not is_service(peer)]
+        if life.agent:
+            return [] if any(peer.id == life.peer and fails_over(peer) for peer in known) else [life.agent]
+        return [peer.id.name for peer in known if not fails_over(peer)] if known else [""]
+
+    def _given_up(self, ctx: Context, agent: str, reason: str) -> bool:
+        """Restart this node for an agent that supervision has given up. Return False if this healer cannot."""
+        if self.on_restart is None or self.config.dry_run:
+            return False
+        trouble = Trouble(kind=FAILED, life=Life(agent, ctx.node, ctx.epoch), reason=reason)
+        self._start(f"restart {trouble.life}", self._hosting.restart_now(trouble, ctx), ctx)
+        return True
 
     # -- shared knowledge ------------------------------------------------------------------------------------------
 
@@ -335,7 +377,10 @@ class Healer(Agent):
     # -- execute ---------------------------------------------------------------------------------------------------
 
     async def _step(self, event: Event, ctx: Context) -> None:
-        for effect in self._machine.handle(event, ctx.now()):
+        effects = self._machine.handle(event, ctx.now())
+        if self._knowledge.doubts(ctx.epoch):
+            bus_of(ctx).shared(Withdrawal).start()
+        for effect in effects:
             await self._do(effect, ctx)
 
     async def _do(self, effect: Effect, ctx: Context) -> None:

@@ -71,6 +71,7 @@ class Ledger(Agent):
     """
 
     __agentbus_singleton__ = "an audit log has one writer"
+    __agentbus_no_failover__ = "an audit log records the messages of its own node"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(

@@ -66,6 +66,7 @@ class Membership(Agent):
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """
 
+    __agentbus_service__ = True
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

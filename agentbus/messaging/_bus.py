@@ -14,13 +14,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from google.protobuf.message import Message
 
 from .._subjects import Subjects, node_of
 from ..errors import AgentBusError, Closed
 from ..limits import Limits, Watcher
+from ..peers import PeerId
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._accepted_request_tracking import PendingRequests
 from ._first_heartbeat_timeout import FirstHeartbeatTimer
@@ -39,6 +40,14 @@ END_S = 2.0
 """Seconds that each value of `Bus.shared` gets to finish its work when the node stops."""
 MAX_HOPS = 64
 """A longer chain of messages that cause one another is treated as a loop."""
+
+
+class Standings(Protocol):
+    """Reports how much work each agent should get. The node's healer implements this protocol."""
+
+    def weight(self, peer: PeerId) -> float:
+        """Return the agent's share of work, from 0 in quarantine to 1 with full trust."""
+        ...
 
 
 class Bus(FrameSender):
@@ -69,6 +78,7 @@ class Bus(FrameSender):
         own_inbox: Receives the replies and control messages for this node.
         foreign: Replies to clients that do not use agentbus.
         of_identities: Whether the realm has identities; see `trust_broker_only`.
+        standings: The node's healer while it runs, and otherwise None.
         departures: Sends messages above the broker's limit; None if the node sends none.
     """
 
@@ -95,6 +105,7 @@ class Bus(FrameSender):
         self.limits = limits
         self.of_identities = False
         self.closed = False
+        self.standings: Standings | None = None
         self.settled = asyncio.Event()
         self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
         self.on_lost: Callable[[str, int, AgentBusError], None] = lambda _subject, _count, _error: None

@@ -22,7 +22,7 @@ from ..observability._counters import AgentStatistics, Counters
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
 from ._background_tasks import BackgroundTask, PeriodicTask
-from ._dispatcher import Dispatcher
+from ._dispatcher import Dispatcher, Work
 from ._event_worker import EventWorker
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, let_go, settle
@@ -178,6 +178,14 @@ class AgentRunner(AgentHost):
         """The number of messages sent to this agent by name for which it has no behavior."""
         return self._intake.unhandled
 
+    async def accept(self, work: Work) -> None:
+        """Subscribes to these kinds of work only. Without any, waiting work is returned to its senders too."""
+        if self.state != "running":
+            return
+        await self._intake.accept(work)
+        if not work:
+            self.refuse_waiting("its agent is quarantined")
+
     def _run(self) -> None:
         self._become("running")
         if self.behaviors.every:
@@ -332,11 +340,11 @@ class AgentRunner(AgentHost):
             worker.begin_stop()
         self._intake.end()
 
-    def refuse_waiting(self) -> None:
+    def refuse_waiting(self, why: str = "its agent is stopping") -> None:
         """Answers waiting requests with `Busy`, and returns waiting durable events to the stream. Live events stay."""
         for worker in self.workers.values():
             if not isinstance(worker, EventWorker):
-                worker.reject_waiting("its agent is stopping")
+                worker.reject_waiting(why)
 
     @property
     def waiting(self) -> bool:

@@ -26,6 +26,7 @@ from ..transports._interface import Headers, Subscription, Transport
 from ._agent_runner import AgentRunner
 from ._causality_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
+from ._peer_tags import tags_of
 
 AT_ONCE = 8
 """The number of discovery replies in one loop iteration. They take about 1 ms."""
@@ -156,6 +157,7 @@ class DiscoveryService:
             id=PeerId(cell.name, self._epoch),
             node=self._node,
             answers=tuple(full_name(spec.type) for spec in type(cell.agent).behaviors.rpc),
+            tags=tags_of(cell.agent, cell.name),
         )
 
     def info(self, cell: AgentRunner) -> AgentInfo:

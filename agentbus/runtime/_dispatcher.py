@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from enum import IntFlag
 from functools import partial
 from sys import intern
 
@@ -26,7 +27,7 @@ from ..messaging._ping import PingCall
 from ..messaging._port_base import warn_of_default_package
 from ..messaging._request_call import RequestCall
 from ..messaging._serialization import Pace, full_name, parse_json
-from ..transports._interface import Consumption, Subscription
+from ..transports._interface import Subscription
 from ._behavior_worker import BehaviorWorker, answer
 from ._bidder import Bidder
 from ._durable_consumer import DurableConsumer
@@ -102,6 +103,18 @@ UNKNOWN = Rate(per_s=100.0, burst=100)
 """The rate limit for "no such behavior" replies to one sender, on nodes with `Limits`."""
 
 
+class Work(IntFlag):
+    """The kinds of messages for which the broker chooses one of several receivers."""
+
+    NAMED = 1
+    """Messages to the agent's name."""
+    UNDIRECTED = 2
+    """Requests to any agent."""
+    GROUPS = 4
+    """Events of queue groups, and durable events."""
+    ALL = 7
+
+
 class Dispatcher:
     """The subscriptions of one agent.
 
@@ -115,14 +128,17 @@ class Dispatcher:
 
     __slots__ = (
         "_answering",
+        "_begun",
         "_bidders",
         "_cancels",
-        "_consumptions",
+        "_groups",
         "_host",
+        "_named",
         "_probe",
         "_realm",
-        "_subscriptions",
+        "_undirected",
         "_unknown",
+        "_work",
         "unhandled",
     )
 
@@ -131,10 +147,13 @@ class Dispatcher:
         self._realm = realm
         # Empty tuples take no memory. That matters on a node with ten thousand agents, most of which need only two
         # subscriptions.
-        self._subscriptions: tuple[Subscription, ...] = ()
+        self._named: Subscription | None = None
+        self._undirected: tuple[Subscription, ...] = ()
+        self._groups: tuple[Cancel, ...] = ()
         self._cancels: tuple[Cancel, ...] = ()
         self._bidders: tuple[Bidder, ...] = ()
-        self._consumptions: tuple[Consumption, ...] = ()
+        self._begun = False
+        self._work = Work(0)
         self._answering: dict[str, BehaviorWorker] | None = None  # by request type, built on first use
         limits = host.port.bus.limits
         self._unknown = Buckets(UNKNOWN, limits.senders) if limits is not None else None
@@ -143,30 +162,65 @@ class Dispatcher:
 
     async def begin(self) -> None:
         """Subscribes. Raises `StorageFailed` or `NotConnected` if a durable consumer cannot be created."""
-        host, routes, subjects = self._host, self._realm.routes, self._realm.subjects
+        host, routes = self._host, self._realm.routes
         bus = host.port.bus
         for behavior in (*host.behaviors.rpc, *host.behaviors.on):
             warn_of_default_package(bus.transport, full_name(behavior.type))
         if unscoped := [spec.name for spec in host.behaviors.rpc if spec.key is not None and spec.key_scope is None]:
             self._probe = ReplicaProbe(host, unscoped)  # before this node subscribes, so that only others can answer
-        # The agent's own code says which requests need an approval. It must not run in the requester's context.
-        self._subscriptions = (bus.listen(subjects.to_agent(host.name), self._directed, "", host.name),)
+        self._begun, self._bidders = True, ()
         for spec in host.behaviors.rpc:
-            name = intern(full_name(spec.type))
-            worker = host.worker_of(spec)
-            self._subscriptions += (bus.listen(intern(subjects.any(name)), worker.offer, name, "any"),)
             if isinstance(spec, PolicySpec):
-                self._bid(worker, spec, name)
+                self._bid(host.worker_of(spec), spec, intern(full_name(spec.type)))
         for subject, name, offer in self._shared():
             routes.join(subject, name, offer)
+        await self.accept(Work.ALL)
+
+    async def accept(self, work: Work) -> None:
+        """Subscribes to these kinds of work, and ends the subscriptions to the other kinds. Raises as `begin` does."""
+        if not self._begun:
+            return
+        self._withdraw(~work)
+        host, subjects = self._host, self._realm.subjects
+        new, listen = work & ~self._work, host.port.bus.listen
+        self._work = work
+        if Work.NAMED in new:
+            self._named = listen(subjects.to_agent(host.name), self._directed, "", host.name)
+        for spec in host.behaviors.rpc if Work.UNDIRECTED in new else ():
+            name = intern(full_name(spec.type))
+            self._undirected += (listen(intern(subjects.any(name)), host.worker_of(spec).offer, name, "any"),)
+        if Work.GROUPS in new:
+            try:
+                await self._join_groups()
+            except BaseException:
+                self._withdraw(Work.GROUPS)
+                raise
+            self._withdraw(~self._work)  # `end` may have been called meanwhile
+
+    async def _join_groups(self) -> None:
+        host = self._host
         for spec in host.behaviors.on:
-            if spec.durable:
-                await self._consume(spec)
+            worker, name, topic = host.worker_of(spec), full_name(spec.type), self._topic(spec)
+            if isinstance(worker, DurableWorker):
+                begun = await DurableConsumer(host.port.bus, self._realm, spec, topic, worker).begin()
+                self._groups += tuple(consumption.stop for consumption in begun)
             elif spec.queue is not None:
-                offer = host.worker_of(spec).offer
-                name = full_name(spec.type)
-                for subject in subjects.events(name, self._topic(spec)):
-                    self._cancels += (routes.queue(subject, name, spec.queue, offer),)
+                for subject in self._realm.subjects.events(name, topic):
+                    self._groups += (self._realm.routes.queue(subject, name, spec.queue, worker.offer),)
+
+    def _withdraw(self, work: Work) -> None:
+        self._work &= ~work
+        if Work.GROUPS in work:
+            for cancel in self._groups:
+                cancel()
+            self._groups = ()
+        if Work.NAMED in work and self._named is not None:
+            self._named.drain()
+            self._named = None
+        if Work.UNDIRECTED in work:
+            for subscription in self._undirected:
+                subscription.drain()
+            self._undirected = ()
 
     def _shared(self) -> Iterator[tuple[str, str, Listener]]:
         """Yields the subject, type and listener of each subscription that is shared with the node's other agents.
@@ -183,13 +237,6 @@ class Dispatcher:
                 for subject in subjects.events(name, self._topic(spec)):
                     yield subject, name, offer
 
-    async def _consume(self, spec: OnSpec) -> None:
-        """Starts consuming durable events."""
-        worker = self._host.worker_of(spec)
-        assert isinstance(worker, DurableWorker)
-        begun = await DurableConsumer(self._host.port.bus, self._realm, spec, self._topic(spec), worker).begin()
-        self._consumptions += tuple(begun)
-
     def _bid(self, worker: BehaviorWorker, spec: PolicySpec, name: str) -> None:
         """Subscribes to calls for proposals."""
         routes, subjects = self._realm.routes, self._realm.subjects
@@ -204,16 +251,13 @@ class Dispatcher:
 
     def end(self) -> None:
         """Ends all subscriptions. A second call does nothing."""
-        for consumption in self._consumptions:
-            consumption.stop()
-        for subscription in self._subscriptions:
-            subscription.drain()
+        self._withdraw(Work.ALL)
         for cancel in self._cancels:
             cancel()
-        if self._subscriptions:
+        if self._begun:
             for subject, _, offer in self._shared():
                 self._realm.routes.leave(subject, offer)
-        self._consumptions, self._cancels, self._subscriptions = (), (), ()
+        self._begun, self._cancels = False, ()
 
     @property
     def tasks(self) -> list[asyncio.Task[None]]:

@@ -26,6 +26,7 @@ from .._validation import check_duration
 from ..agents._agent import Agent, in_kebab_case
 from ..agents._behavior_specs import wrappers
 from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
+from ..agents._healing_hooks import HealingHooks
 from ..agents._middleware import Middleware
 from ..agents._request_and_gather import Speaker, TracedSender
 from ..agents._supervision import Supervision
@@ -52,6 +53,8 @@ from ._discovery_service import DiscoveryService
 from ._node_connection import NodeConnection
 from ._node_identity_interface import NodeIdentity, whose
 from ._node_state import NodeExtension, NodeState, nodes
+from ._process_restart import RestartRequested
+from ._withdrawal import Withdrawal
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 
@@ -89,6 +92,10 @@ class Node(Speaker):
         clock: a function that returns the seconds since 1970. It is used only for timestamps.
         content: the folder of the content store, which holds files and other data of any size. By default, the node
             uses the same store as the current user's other nodes.
+        healing: True, or settings as `agentbus.healing.Healing`, to host the services of self-healing under the names
+            ``membership``, ``detection`` and ``healer``. Faulty agents then get less work or none. If the node must
+            restart, it stops, and `run` raises `AgentStopped`. Only `agentbus.run` and ``agentbus run --heal`` start
+            the node again.
 
     Attributes:
         name: the node's name.
@@ -136,6 +143,7 @@ class Node(Speaker):
         seed: int | None = None,
         clock: Callable[[], float] = time.time,
         content: str | Path | None = None,
+        healing: bool | upward.Healing = False,
     ) -> None:
         check_url(url)
         check_agents(agents)
@@ -174,6 +182,7 @@ class Node(Speaker):
         )
         self.connections = 0
         self._agents = agents
+        self._services = {} if healing is False else upward.healing_services(healing, self._restart)
         self._extensions: list[NodeExtension] = []
         self._log: upward.FilteringBoundLogger | None = None
         self._course = NodeState(self.name, self._stop)
@@ -210,6 +219,8 @@ class Node(Speaker):
             nodes.add(self)
             self._open()
             self._course.state = "running"
+            for name, service in self._services.items():
+                await self._hosted.add(service, name, None)
             # The approvals agent starts first, because other agents may need it.
             for name, agent in sorted(named, key=lambda pair: not plays(pair[1], ApprovalDesk)):
                 await self._add(agent, name, None)
@@ -246,6 +257,7 @@ class Node(Speaker):
         self.bus.lookout.living = self._living
         self._lanes, self._writers = self.port.events, self.port.writers = {}, {}
         connection.open(self._key_holders)
+        self.bus.shared(Withdrawal).runners = self.cells
         self.content_door = connection.content_door
         decisions = self.bus.shared(JobRecords).decisions
         setattr(self.bus, "decisions", decisions)  # noqa: B010 - programs look for it there
@@ -312,7 +324,8 @@ class Node(Speaker):
 
         Raises:
             AgentStopped: an agent was stopped permanently after failures, and either its `Supervision` has
-                ``then="escalate"`` or the node has no other agent left.
+                ``then="escalate"`` or the node has no other agent left. With `healing`, the error also means that
+                the node must be restarted.
             Closed: the node was not started, or runs in another event loop.
         """
         if not self._course.begun:
@@ -353,6 +366,11 @@ class Node(Speaker):
         self._port()  # raises if the node was stopped meanwhile
         if isinstance(agent, NodeExtension):
             await self._attach(agent)
+        elif self._services and getattr(agent, "__agentbus_service__", False):
+            raise ConfigurationError(
+                f"healing= already hosts membership, detection and a healer. Remove {type(agent).__name__} from the "
+                "agents, or remove healing= and host all three services yourself."
+            )
         else:
             await self._hosted.add(agent, name, supervision)
 
@@ -511,15 +529,28 @@ class Node(Speaker):
     def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
         """Called when supervision has given up on an agent, or without an error when a background task has returned.
 
-        The node stops if a background task returned, if the failure escalates, or if no other agent is left.
+        The node stops if a background task returned, if the failure escalates, or if no other agent is left. A healer
+        restarts the node instead, if it can. The services of a node with a healer do not count as other agents.
         """
         if error is None:
             self._returned = True
             self._stop_if_returned()
             return
         self.log.error("agent given up", agent=agent, error=str(error), escalate=escalate)
-        if escalate or all(cell.state == "failed" for cell in self.cells.values()):
+        healer = self.bus.shared(HealingHooks).given_up
+        if healer is not None and (self._services or not escalate) and healer(agent, str(error)):
+            return
+        others = [cell for cell in self.cells.values() if healer is None or not cell.agent.__agentbus_service__]
+        if escalate or all(cell.state == "failed" for cell in others):
             self._course.give_up(error)
+
+    def _restart(self, agent: str, reason: str) -> None:
+        """Stops the node because its healer has asked for a restart."""
+        if self._course.state == "running" and not self._course.ending:
+            error = RestartRequested(f"{f'agent {agent!r}' if agent else 'the node'} must be restarted: {reason}")
+            self.log.error("the node stops, because it must be restarted", agent=agent, why=reason)
+            self._course.give_up(error)
+            self._course.end()
 
     def _stop_if_returned(self) -> None:
         """Stops the node if a background task has returned, but not before all agents have started."""

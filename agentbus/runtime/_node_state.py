@@ -88,6 +88,11 @@ class NodeState:
         """Whether the node was started."""
         return self._over is not None
 
+    @property
+    def ending(self) -> bool:
+        """Whether the node was asked to stop."""
+        return self._end is not None
+
     def begin(self) -> None:
         """Marks the node as starting. Raises `Closed` if it was started before."""
         if self.state != "new":

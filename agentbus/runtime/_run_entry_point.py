@@ -11,12 +11,13 @@ from typing import Any
 from .. import _upward as upward
 from ..agents._agent import Agent
 from ..collector import short_pauses
-from ..errors import ConfigurationError
+from ..errors import AgentStopped, ConfigurationError, NotConnected, ServerFailed, StorageFailed
 from ..observability._log_setup import configure as configure_logs
 from ._agent_registry import check_agent
 from ._duplicate_agent_detection import warn_of_duplicates
 from ._node import Node
 from ._node_identity_interface import NodeIdentity
+from ._process_restart import ProcessRestart, RestartRequested
 from ._shutdown_signals import SIGNALS, on_signal
 
 __all__ = ["SIGNALS", "host", "on_best_loop", "run", "until_stopped"]
@@ -31,6 +32,7 @@ def run(
     realm: str | None = None,
     name: str | None = None,
     identity: NodeIdentity | None = None,
+    healing: bool | upward.Healing = False,
 ) -> None:
     """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop if it is installed.
 
@@ -44,6 +46,9 @@ def run(
         realm: as for `Node`.
         name: as for `Node`.
         identity: as for `Node`.
+        healing: as for `Node`. If the node must restart, the process runs its command line again, and the node keeps
+            its name. `run` does not return then, so the program's ``finally`` blocks and `atexit` functions do not run.
+            The pause before a restart doubles from 0.5 s to 60 s, and is reset after a run of ten minutes.
 
     Raises:
         AgentStopped: the last remaining agent was stopped permanently after failures (see `Supervision`).
@@ -54,20 +59,31 @@ def run(
     _check_no_loop()
     configure_logs()
 
+    restarts = ProcessRestart()
+    name = name or (restarts.node if identity is None else None)
+
     async def main() -> None:
-        node = Node(url, realm=realm, name=name, identity=identity, agents=agents)
+        nonlocal name
+        node = Node(url, realm=realm, name=name, identity=identity, agents=agents, healing=healing)
+        name = node.name
         options = f" --url {node.transport.url}" if url else ""
         if identity is not None:
             options += " --identity FILE"
         await host(node, partial(_log_agents, node, options))
 
-    on_best_loop(main())
+    try:
+        on_best_loop(main())
+    except (AgentStopped, NotConnected, ServerFailed, StorageFailed) as error:
+        # A restarted program has started before, so an outage during its start must not end it for good.
+        if healing and restarts.possible and (isinstance(error, RestartRequested) or restarts.node):
+            restarts.restart(name or "", error)
+        raise
 
 
 def _log_agents(node: Node, options: str) -> None:
     """Logs the name of each agent, with the command that calls its first `@rpc`. `options` ends the command."""
     for name, runner in node.cells.items():
-        if rpcs := runner.behaviors.rpc:
+        if (rpcs := runner.behaviors.rpc) and not runner.agent.__agentbus_service__:
             command = node.subjects.command(f"call {name} {rpcs[0].name} JSON")
             node.log.info("agent ready", agent=name, call=command + options)
         else:

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from contextvars import Context
+from functools import partial
 from random import Random
-from typing import TypedDict
+from types import MethodType
+from typing import Any, TypedDict, cast
 
+from .. import _upward as upward
 from ..agents._agent import Agent, again
 from ..agents._middleware import Middleware
-from ..errors import ConfigurationError
+from ..errors import AgentBusError, ConfigurationError
 from ..limits import Limits
 from ..peers import PeerView
 from ..runtime._node import Node
+from ..runtime._process_restart import RestartPauses
 from ..transports._interface import FrameGuard, StreamLimits
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
@@ -35,6 +41,7 @@ class NodeOptions(TypedDict, total=False):
     peers: PeerView | None
     max_hops: int
     drain_s: float
+    healing: bool | upward.Healing
 
 
 class NodeController:
@@ -64,6 +71,9 @@ class NodeController:
         self._around = surroundings
         self._life = 0
         self._epoch_ms = 0
+        self._pauses = RestartPauses()
+        self._stopped = False  # whether the scenario has ended the current run
+        self._restart: asyncio.Task[None] | None = None  # a restart that self-healing has asked for
 
     async def start(self) -> Node:
         """Start the node with a later epoch than its previous run. Raises the errors of `Node.start`."""
@@ -72,10 +82,12 @@ class NodeController:
         if now_ms <= self._epoch_ms:
             await asyncio.sleep((self._epoch_ms + 1.5) / 1000 - around.clock())
         self._life += 1
+        self._stopped = False
         self._epoch_ms = int(around.clock() * 1000)
         self.node = node = SimulatedNode(
             Process(self.name, self._life),
             around.broker,
+            self._restart_soon,
             agents=self._agents_of_this_life(),
             seed=around.derive(f"node {self.name} life {self._life}").getrandbits(64),
             clock=around.clock,
@@ -92,25 +104,81 @@ class NodeController:
 
     async def stop(self) -> None:
         """Stop the node gracefully if it is running, as SIGTERM would."""
-        node, self.node = self.node, None
-        if node is not None:
+        if (restart := self._cancel_restart()) is not None:
+            await asyncio.wait([restart])
+        await self._stop()
+
+    async def _stop(self) -> None:
+        if (node := self.node) is not None:
             await node.stop()
-            self._around.log.record("down", self.name)
+            if self.node is node:
+                self.node = None
+                self._around.log.record("down", self.name)
 
     def crash(self) -> None:
         """End the node at once if it is running, as if its process had died."""
+        self._cancel_restart()
         node, self.node = self.node, None
         if node is not None:
             node.crash()
             for task in tasks_of(node.process):
                 task.cancel()
 
+    def _restart_soon(self) -> None:
+        if self._restart is None and not self._stopped:
+            loop = asyncio.get_running_loop()  # The task must outlive the process, so it gets an empty context.
+            self._restart = loop.create_task(self._start_again(), name=f"{self.name}: restart", context=Context())
+
+    async def _start_again(self) -> None:
+        """Restart the node as `agentbus.run` does, with growing pauses, until it has started."""
+        await self._stop()
+        while self.node is None:
+            await asyncio.sleep(self._pauses.next_s(self._around.clock() - self._epoch_ms / 1000))
+            with suppress(AgentBusError):
+                await self.start()
+        self._restart = None
+
+    def _cancel_restart(self) -> asyncio.Task[None] | None:
+        restart, self._restart, self._stopped = self._restart, None, True
+        if restart is not None:
+            restart.cancel()
+        return restart
+
     def _agents_of_this_life(self) -> Sequence[Agent] | Mapping[str, Agent]:
         if self._life == 1:
             return self._agents
+        agents = self._agents.values() if isinstance(self._agents, Mapping) else self._agents
+        successor = partial(_successor, dict.fromkeys(map(id, agents)))
         if isinstance(self._agents, Mapping):
-            return {name: again(agent) for name, agent in self._agents.items()}
-        return [again(agent) for agent in self._agents]
+            return {name: successor(agent) for name, agent in self._agents.items()}
+        return [successor(agent) for agent in self._agents]
+
+
+def _successor(successors: dict[int, Agent | None], value: Any, depth: int = 0) -> Any:
+    """Replace the agents of a node by their successors, also inside a constructor argument.
+
+    A restarted process would create all of its agents again, and connect the new instances. A collection without such
+    an agent is not copied, because a scenario may collect results in it.
+
+    Args:
+        successors: The successor of each agent of the node by the agent's id, or None until it has been created.
+        depth: The number of collections that contain the value.
+    """
+    if id(value) in successors:
+        if successors[id(value)] is None:
+            successors[id(value)] = value  # ends the recursion if the agent is among its own arguments
+            successors[id(value)] = again(value, partial(_successor, successors))
+        return successors[id(value)]
+    if isinstance(value, MethodType) and id(value.__self__) in successors:
+        return MethodType(value.__func__, _successor(successors, value.__self__))
+    kind = cast("type[Any]", type(value))
+    if kind not in (list, tuple, dict) or depth > 1:
+        return value
+    old: list[Any] = list(value.values() if kind is dict else value)
+    new = [_successor(successors, item, depth + 1) for item in old]
+    if all(first is second for first, second in zip(old, new, strict=True)):
+        return value
+    return dict(zip(value, new, strict=True)) if kind is dict else kind(new)
 
 
 class SimulationEnvironment:

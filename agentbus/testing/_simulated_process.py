@@ -95,11 +95,13 @@ class SimulatedNode(Node):
     Args:
         process: The process of the node.
         broker: The broker of the simulation.
+        restart: Called when self-healing has stopped the node, which must be started again.
         options: The options of `Node`.
     """
 
-    def __init__(self, process: Process, broker: MemoryBroker, **options: Any) -> None:
+    def __init__(self, process: Process, broker: MemoryBroker, restart: Callable[[], None], **options: Any) -> None:
         self.process = process
+        self._start_again = restart
         self.wire = SimulatedTransport(broker, process)
         super().__init__(transport=self.wire, name=process.name, **options)
 
@@ -108,6 +110,10 @@ class SimulatedNode(Node):
 
     async def add(self, agent: Agent, *, name: str | None = None, supervision: Supervision | None = None) -> None:
         await self._in_its_process(super().add(agent, name=name, supervision=supervision), "add")
+
+    def _restart(self, agent: str, reason: str) -> None:
+        super()._restart(agent, reason)
+        self._start_again()
 
     async def _in_its_process(self, work: Coroutine[Any, Any, None], what: str) -> None:
         """Await `work` in a task of the node's process. Raises `Closed` if the process crashes first."""

@@ -159,8 +159,9 @@ class Simulation:
         Args:
             name: The name of the node, which fault injection also uses.
             agents: The agents, as for `agentbus.Node`.
-            options: The options `realm`, `durable`, `middleware`, `guard`, `limits`, `peers`, `max_hops` and `drain_s`
-                of `agentbus.Node`.
+            options: The options `realm`, `durable`, `middleware`, `guard`, `limits`, `peers`, `max_hops`, `drain_s`
+                and `healing` of `agentbus.Node`. With `healing`, a node that must restart is started again after the
+                same pause as with `agentbus.run`.
 
         Raises:
             ConfigurationError: The name is already used, or is ``broker``.
@@ -172,8 +173,9 @@ class Simulation:
         """Restart a node as if its process were restarted. If `name` is ``"broker"``, restart the broker.
 
         A running node is stopped first. The new node has a new epoch (see `Context.epoch`). Its agents are created
-        again with their original constructor arguments, so their earlier state is lost. A restarted broker comes back
-        at once with its streams, and nodes reconnect within half a second.
+        again with their original constructor arguments, so their earlier state is lost. If an argument is another agent
+        of the node, it is replaced by that agent's new instance. A restarted broker comes back at once with its
+        streams, and nodes reconnect within half a second.
 
         Returns:
             The new node, or None for the broker.

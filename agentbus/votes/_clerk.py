@@ -46,6 +46,7 @@ class Clerk(Agent):
     """
 
     __agentbus_singleton__ = "a log of decisions has one writer"
+    __agentbus_no_failover__ = "its copies already stand by for one another"
 
     def __init__(self, charter: Charter, store: Folder | InBucket, signer: Signer) -> None:
         self._charter = check_charter(charter)

@@ -74,6 +74,7 @@ class EscrowLedger(Agent):
     """
 
     __agentbus_singleton__ = "each host of a ledger needs its own name"
+    __agentbus_no_failover__ = "its copies already stand by for one another"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

@@ -1,0 +1,67 @@
+"""Builds the three services that ``Node(healing=...)`` hosts.
+
+Each run of a node gets new services. The healer never re-hosts an agent, because every machine runs the same program.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from . import membership
+from .agents._agent import Agent
+from .agents._decorators import every
+from .agents._handler_context import Context
+from .detection import Detection, quorum_of
+from .errors import ConfigurationError
+from .healing import Action, Healer, Healing, HealingConfig, Known, Policy, Rehost, Trouble
+from .healing._effector_interface import OnRestart
+
+FLEET_CHECK_S = 30.0
+"""Seconds between two checks whether the fleet is large enough for a conviction."""
+
+
+class _WithoutRehosting(Policy):
+    """The plans of another policy, without their `Rehost` actions."""
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+
+    def plan(self, fault: Trouble, known: Known) -> list[tuple[str, Action]]:
+        return [(rule, action) for rule, action in self._policy.plan(fault, known) if not isinstance(action, Rehost)]
+
+
+class _NodeHealer(Healer):
+    """Quarantines faulty agents, gives them less work, and restarts their nodes."""
+
+    _warned = False
+
+    @every(FLEET_CHECK_S)
+    async def _check_fleet(self, ctx: Context) -> None:
+        nodes, needed = len(self._knowledge.voters()), self.config.faulty + 2
+        if nodes < needed and not self._warned:
+            self._warned = True
+            ctx.log.warning(
+                "there are too few nodes to convict a faulty agent. Failover and restarts after crashes still work",
+                nodes=nodes,
+                needed=needed,
+            )
+
+
+def healing_services(healing: object, restart: OnRestart) -> dict[str, Agent]:
+    """Return the services by name. `restart` is called when the node must restart.
+
+    Raises:
+        ConfigurationError: `healing` is neither True nor a `Healing`.
+    """
+    settings = Healing() if healing is True else healing
+    if not isinstance(settings, Healing):
+        raise ConfigurationError(f"healing={healing!r} is invalid. Pass True or agentbus.healing.Healing(...).")
+    config: HealingConfig = getattr(HealingConfig, settings.network)(faulty=settings.faulty)
+    # A limit per agent would postpone the quarantine of an agent that lies after each restart. The growing pause
+    # between restarts already limits how often that can happen.
+    config = replace(config, per_agent=config.per_kind)
+    return {
+        "membership": membership.Membership(getattr(membership, settings.network)()),
+        "detection": Detection(quorum_of(settings.faulty), reproducers=settings.reproducers),
+        "healer": _NodeHealer(_WithoutRehosting(settings.policy or Policy()), config=config, on_restart=restart),
+    }

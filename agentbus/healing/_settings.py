@@ -1,0 +1,63 @@
+"""`Healing`, the settings of ``Node(healing=...)``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass
+from inspect import iscoroutinefunction
+from typing import Literal, cast
+
+from .. import _upward as upward
+from .._validation import whole
+from ..errors import ConfigurationError
+from ._policy import Policy, check_policy
+
+
+@dataclass(frozen=True, slots=True)
+class Healing:
+    """The settings of self-healing, for ``run(..., healing=Healing(...))``. Use the same settings on all nodes.
+
+    ``healing=True`` is short for ``healing=Healing()``.
+
+    Attributes:
+        network: chooses the timeouts. Use ``"local"`` for one machine with spare CPU time, ``"lan"`` for one data
+            centre, and ``"wan"`` for several continents.
+        faulty: the number of nodes that may lie at the same time. A conviction needs ``faulty + 1`` witnesses besides
+            the node of the accused agent. At most `faulty` nodes, and at most a third of all nodes, are quarantined or
+            restarting at once.
+        policy: the rules that choose the actions for each fault. The default is `Policy()`. `Rehost` actions are
+            ignored, because a singleton moves to a standby without the healer.
+        reproducers: maps each kind of fault that you pass to `Context.accuse` to the object that checks such an
+            accusation (see `agentbus.detection.Reproducer`).
+
+    Raises:
+        ConfigurationError: a setting is invalid.
+    """
+
+    network: Literal["local", "lan", "wan"] = "lan"
+    _: KW_ONLY
+    faulty: int = 1
+    policy: Policy | None = None
+    reproducers: Mapping[str, upward.Reproducer] | None = None
+
+    def __post_init__(self) -> None:
+        if self.network not in ("local", "lan", "wan"):
+            raise ConfigurationError(f"Healing: network={self.network!r} is unknown. Use 'local', 'lan' or 'wan'.")
+        if (whole(self.faulty) or 0) < 1:
+            raise ConfigurationError(f"Healing: faulty={self.faulty!r} is invalid. Use a whole number from 1.")
+        check_policy(self.policy, "Healing")
+        _check_reproducers(self.reproducers or {})
+
+
+def _check_reproducers(given: object) -> None:
+    if not isinstance(given, Mapping):
+        raise ConfigurationError(
+            f"Healing: reproducers= takes a dictionary, not a {type(given).__name__}. Write, for example, "
+            "reproducers={'lying': Checker()}."
+        )
+    for kind, reproducer in cast("Mapping[object, object]", given).items():
+        if isinstance(reproducer, type) or not iscoroutinefunction(getattr(reproducer, "reproduce", None)):
+            raise ConfigurationError(
+                f"Healing: the reproducer for {kind!r} is invalid. Pass an instance of a class that has the method "
+                "`async def reproduce(self, kind, accused, evidence)`."
+            )
