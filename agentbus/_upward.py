@@ -25,6 +25,7 @@ _EXPORTS = {
     "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
+    "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
     from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
+    from .storage.leases._singleton_lease import SingletonLease as SingletonLease
     from .storage.turns._entry_points import DurableRpc as DurableRpc
     from .storage.turns._entry_points import cancel as cancel
     from .storage.turns._entry_points import follow as follow

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ..approvals import ApprovalDesk
     from ..content._lazy_backend import LazyContentService
     from ..content._public_api import Content
-    from ..errors import AgentStopped
+    from ..errors import AgentStopped, Busy
     from ..messaging._durable_stream_monitor import StreamMonitor
     from ..messaging._durable_streams import DurableStreams
     from ..messaging._sending_port import Port
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from ..runtime._behavior_worker import BehaviorWorker
     from ..runtime._failure_reports import FailureReporter
     from ..runtime._shared_subscriptions import SharedSubscriptions
+    from ..runtime._unsaved_events import UnsavedEvents
     from ._agent import Agent
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
@@ -44,12 +45,14 @@ class AgentView(Protocol):
         agent: its current instance.
         port: sends the agent's messages.
         workers: the worker of each behavior, by method name.
+        unsaved: the durable events that the current instance has not saved yet, if the agent has checkpoints.
     """
 
     name: str
     agent: Agent
     port: Port
     workers: dict[str, BehaviorWorker]
+    unsaved: UnsavedEvents | None
 
     @property
     def node(self) -> str:
@@ -125,6 +128,19 @@ class AgentView(Protocol):
         """Reports that a handler raised an exception. Afterwards, `running` reflects the decision of supervision."""
         ...
 
+    def superseded(self) -> None:
+        """Reports that another process has taken over the agent's checkpoints."""
+        ...
+
+    def refusal(self, text: str) -> Busy:
+        """Returns the error for a request that is refused before its handler has started."""
+        ...
+
+    @property
+    def fencing_token(self) -> int | None:
+        """See `Context.fencing_token`."""
+        ...
+
     @property
     def working(self) -> int: ...
     async def work(
@@ -172,6 +188,7 @@ class NodeView(Protocol):
 
     name: str
     epoch: int
+    connections: int
     subjects: Subjects
     routes: SharedSubscriptions
     streams: DurableStreams

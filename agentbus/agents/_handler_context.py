@@ -116,6 +116,16 @@ class Context(Speaker):
         return self._host.epoch
 
     @property
+    def fencing_token(self) -> int | None:
+        """The fencing token of a singleton, or None for any other agent.
+
+        Each node that takes over the singleton gets a higher token. During a network partition, two nodes can run the
+        singleton for a few seconds. To protect another system, send the token with each write, and make that system
+        refuse a token that is lower than the highest token that it has received.
+        """
+        return self._host.fencing_token
+
+    @property
     def realm(self) -> str:
         """The realm's name."""
         return self._host.port.bus.subjects.realm
@@ -479,6 +489,11 @@ class Context(Speaker):
 def bus_of(ctx: Context) -> Bus:
     """Return the bus of a context's node. The services of agentbus keep their per-node state there."""
     return ctx._port().bus  # pyright: ignore[reportPrivateUsage]
+
+
+def host_of(ctx: Context) -> AgentView:
+    """Return the running agent to which a context belongs."""
+    return ctx._host  # pyright: ignore[reportPrivateUsage]
 
 
 class _RenamedContext(Context):

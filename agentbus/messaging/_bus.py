@@ -186,8 +186,8 @@ class Bus(FrameSender):
         return found
 
     async def end_shared(self) -> None:
-        """Give each value of `shared` that has an ``aclose`` method `END_S` to finish while the node is connected."""
-        for value in list(self._shared.values()):
+        """Give the guard and each value of `shared` `END_S` to finish, if they have an ``aclose`` method."""
+        for value in [*self._shared.values(), self.guard]:
             if (aclose := getattr(value, "aclose", None)) is not None:
                 with suppress(AgentBusError, TimeoutError):
                     async with asyncio.timeout(END_S):

@@ -8,8 +8,9 @@ the event that was tried least recently. That event may then be tried more often
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from hashlib import blake2b
+from itertools import count
 
 from ..errors import Conflict, StorageFailed
 from ..transports._interface import Job
@@ -67,7 +68,7 @@ class AttemptStore:
         self._consumer = consumer
         self._ensure = ensure
         self._pages: dict[int, _Page] = {}
-        self._writes = 0
+        self._writes = bus.shared(_write_numbers)
 
     async def of(self, job: Job, limit: int) -> Attempts:
         """Return the attempts before this delivery. Raises `StorageFailed`, `NotConnected`.
@@ -126,16 +127,20 @@ class AttemptStore:
         page.stands(*((decode_page(newest.body), newest.sequence) if newest is not None else ({}, 0)))
 
     async def _write(self, job: Job, body: bytes, revision: int) -> int:
-        self._writes += 1
         stored = await self._bus.transport.store(
             self._subject(job, self._bus.node),
             body,
-            message_id=f"attempts:{self._bus.node}:{self._bus.epoch:x}:{self._consumer}:{self._writes}",
+            message_id=f"attempts:{self._bus.node}:{self._bus.epoch:x}:{self._consumer}:{next(self._writes)}",
             expected=revision,
             among=self._subject(job, "*"),
             timeout_s=ATTEMPT_S,
         )
         return stored.sequence
+
+
+def _write_numbers(_: Bus) -> Iterator[int]:
+    """Number the writes of all stores of a node, because the broker ignores a write that repeats an id."""
+    return count(1)
 
 
 def _event(job: Job) -> Event:

@@ -11,8 +11,10 @@ from google.protobuf.message import Message
 
 from ..errors import (
     AgentBusError,
+    Busy,
     DeadlineExceeded,
     HandlerFailed,
+    NoResponders,
     PayloadTooLarge,
     Refused,
     TooFewReplies,
@@ -29,6 +31,7 @@ from ._serialization import (
     MessageId,
     Pace,
     RequestOptions,
+    StandbyQuery,
     full_name,
     serialize,
 )
@@ -41,6 +44,10 @@ TIMED = RequestOptions()
 """The options of a request whose deadline counts from the moment it is sent."""
 PATIENT = RequestOptions(queue_ms=int(QUEUE_S * 1000))
 """The options of a request whose deadline does not count the time in the receiver's queue."""
+RESEND_S = 0.05
+"""Seconds between two attempts to reach a singleton that is moving to another node."""
+STANDBY_S = 1.0
+"""Seconds for which a standby's answer is awaited, and for which that answer remains valid."""
 _CALLS = "*"
 """Stands for all bidders in a route's key, in place of an agent's name."""
 
@@ -67,6 +74,13 @@ class RequestRoute(Generic[R]):
         self.reply_name = reply_name
         self.what = what
         self.to = to
+
+
+class _Unreached(Exception):
+    """Wraps the error of a resent request whose handler has certainly not started."""
+
+    def __init__(self, error: AgentBusError) -> None:
+        self.error = error
 
 
 class RequestPort(PortBase):
@@ -132,12 +146,20 @@ class RequestPort(PortBase):
         self.routes[message.__class__, route.reply, to, route.lane.hops, asking] = route
 
     async def request(
-        self, route: RequestRoute[R], message: Message, timeout_s: float, cause: Cause | str, *, queue_s: float = 0.0
+        self,
+        route: RequestRoute[R],
+        message: Message,
+        timeout_s: float,
+        cause: Cause | str,
+        *,
+        queue_s: float = 0.0,
+        resent: bool = False,
     ) -> R:
         """Send a request to one agent, and return its reply. Cancelling the caller also cancels the handler.
 
         Args:
             queue_s: On a `PATIENT` route, how long the request may wait in a queue in addition to `timeout_s`.
+            resent: Whether the caller is `_resend`.
 
         Raises:
             NoResponders, DeadlineExceeded, Busy, Refused, HandlerFailed, SchemaMismatch, PayloadTooLarge, NotConnected,
@@ -168,12 +190,54 @@ class RequestPort(PortBase):
                 asked = MessageId(self.source, bus.epoch, call.sequence)
                 error.add_note(f"to see why: {bus.subjects.command(f'why {asked}')}")
             raise
+        except (NoResponders, Busy) as error:
+            if not call.not_started or not route.to:
+                raise
+            unreached = _Unreached(error)
+        else:
+            return parse_reply(route.reply, route.reply_name, type_name, payload)
         finally:
             call.bucket.pop(call, None)
             bus.calls.pop(call.sequence, None)
             if call.responders is not None:
                 bus.lookout.forget(call)
-        return parse_reply(route.reply, route.reply_name, type_name, payload)
+        if resent:
+            raise unreached
+        return await self._resend(route, message, until_s, cause, queue_s, unreached.error)
+
+    async def _resend(
+        self,
+        route: RequestRoute[R],
+        message: Message,
+        until_s: float,
+        cause: Cause | str,
+        queue_s: float,
+        error: AgentBusError,
+    ) -> R:
+        """Send a request again while its receiver is a singleton with a standby. Otherwise raise the last error."""
+        time = self.bus.loop.time
+        timeout_s, ask_s = until_s - time(), 0.0
+        while time() + 2 * RESEND_S < until_s:
+            if time() >= ask_s:
+                if not await self._has_standby(route.to, min(STANDBY_S, until_s - time() - 2 * RESEND_S)):
+                    break
+                ask_s = time() + STANDBY_S
+            await asyncio.sleep(RESEND_S)
+            try:
+                left_s = timeout_s if queue_s else until_s - time()  # the wait counts as time in a queue
+                return await self.request(route, message, left_s, cause, queue_s=queue_s, resent=True)
+            except _Unreached as unreached:
+                error = unreached.error
+        raise error
+
+    async def _has_standby(self, name: str, timeout_s: float) -> bool:
+        """Return whether a candidate for the singleton with this name answers."""
+        query = StandbyQuery()
+        try:
+            await self.request(self.route_to(query, StandbyQuery, name, 0), query, timeout_s, "", resent=True)
+        except (_Unreached, AgentBusError):
+            return False
+        return True
 
     async def request_plain(self, subject: str, message: Message, reply: type[R], timeout_s: float) -> R:
         """Like `request`, but in plain protobuf, for a service that does not use frames."""

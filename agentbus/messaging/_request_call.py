@@ -33,7 +33,7 @@ from ..errors import (
     TurnCancelled,
 )
 from ._deadline_queue import Bucket, DeadlineQueue
-from ._serialization import FAILURE_TYPE, Signs, as_error
+from ._serialization import FAILURE_TYPE, Signs, as_error, is_not_started
 
 R = TypeVar("R", bound=Message)
 
@@ -113,6 +113,7 @@ class RequestCall:
         arriving: Whether a large reply is being fetched, possibly from other nodes than the agent's.
         in_parts: Whether the caller reads the reply chunk by chunk, and fetches large chunks itself.
         signer: The key that signed the latest reply; empty in a realm without identities.
+        not_started: Whether the call has failed in a way that proves that no handler has started.
         on_wait: See `ON_WAIT`.
     """
 
@@ -124,6 +125,7 @@ class RequestCall:
     strict = False
     arriving = False
     in_parts = False
+    not_started = False
     signer = b""
     deadlines: DeadlineQueue | None = None
     due_s = 0.0
@@ -208,6 +210,7 @@ class RequestCall:
             if kind == FAILURE_TYPE:
                 error, responders = as_error(payload), (self.responders or {}).values()
                 if not any(each.source == source and resume(self, each, error) for each in responders):
+                    self.not_started = isinstance(error, Busy) and is_not_started(payload)
                     self.future.set_exception(error)
             else:
                 self.future.set_result((kind, payload))
@@ -283,6 +286,7 @@ class RequestCall:
     def nobody(self, note: str = "") -> None:
         """Handle the broker's "no responders". `note` is appended to the error."""
         hint = "is the agent running in this realm? `agentbus ps` lists the running agents."
+        self.not_started = not self.future.done()
         self.fail(NoResponders(f"no agent answers {self.what}: {hint}{note}"))
 
 

@@ -18,6 +18,7 @@ from ..errors import (
     FINER,
     TRAVELLING,
     AgentBusError,
+    Busy,
     DefinitionError,
     HandlerFailed,
     SchemaMismatch,
@@ -27,7 +28,7 @@ from ..errors import (
 )
 from ..wire.v1.durable_pb2 import ReturnedEvent
 from ..wire.v1.failure_pb2 import AgentFailed, Failure
-from ..wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs
+from ..wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs, StandbyQuery
 from ..wire.v1.large_pb2 import LargeMessage
 from ._frames import (
     CAUSE_BYTES,
@@ -76,6 +77,7 @@ __all__ = [
     "ReturnedEvent",
     "SEALED",
     "Signs",
+    "StandbyQuery",
     "as_error",
     "cause_bytes",
     "clip",
@@ -128,6 +130,18 @@ def instead(given: object) -> str:
     return f"{declare}, or generate one from a .proto file (`agentbus proto FOLDER`)"
 
 
+STANDBY_TYPE: str = StandbyQuery.DESCRIPTOR.full_name
+
+
+class NotStarted(Busy):
+    """A singleton's term has ended before the request's handler started. The caller receives a plain `Busy`."""
+
+
+def is_not_started(failure: bytes) -> bool:
+    """Return whether a valid serialized `Failure` was made from `NotStarted`."""
+    return Failure.FromString(failure).not_started
+
+
 def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
     """Convert an error for the wire, as its nearest base class that can be sent, or else as `HandlerFailed`.
 
@@ -147,6 +161,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.retryable = retryable
     if isinstance(error, SchemaMismatch) and error.needs_stream:
         failure.needs_stream = True
+    if isinstance(error, NotStarted):
+        failure.not_started = True
     return failure
 
 

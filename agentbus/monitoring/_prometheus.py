@@ -21,8 +21,7 @@ from .. import __version__
 from .._subjects import node_of
 from ..agents._agent import default_name
 from ..observability._counters import TIME_BOUNDS_S, TimeHistogram
-from ..runtime._agent_statistics import TURNS_OF
-from ..runtime._durable_worker import DurableWorker
+from ..runtime._durable_worker import TURNS_OF, DurableWorker
 
 if TYPE_CHECKING:
     from ..runtime._agent_runner import AgentRunner

@@ -28,7 +28,7 @@ from ..agents._handler_context import Context, DerivedTrace
 from ..agents._middleware import BehaviorMiddleware, Handler, Middleware
 from ..errors import ConfigurationError
 from ..messaging._inbound_message import Inbound
-from ..runtime._agent_statistics import TURNS_OF
+from ..runtime._durable_worker import TURNS_OF
 from ..runtime._model_and_tool_metrics import MeteredCall, MeteredTurn, NodeMeters
 
 try:

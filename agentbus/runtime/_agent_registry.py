@@ -9,7 +9,7 @@ from functools import cache
 from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from .._subjects import check_name, node_of
-from ..agents._agent import Agent, default_name_of, is_hosted
+from ..agents._agent import Agent, default_name_of, is_hosted, is_singleton
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
@@ -19,6 +19,7 @@ from ._agent_runner import AgentRunner
 from ._duplicate_agent_detection import left_behind
 from ._model_and_tool_metrics import NodeMeters
 from ._node_state import nodes
+from ._singleton_runner import SingletonRunner
 
 if TYPE_CHECKING:
     from ._node import Node
@@ -129,10 +130,12 @@ class AgentRegistry:
         if is_hosted(agent):
             raise AgentExists(f"this instance of {type(agent).__name__} is hosted already. Create one for each name.")
         self._check_approvals(name, agent)
-        cell = AgentRunner(node, node.port.named(name), agent, supervision)
+        cell = (SingletonRunner if is_singleton(agent) else AgentRunner)(
+            node, node.port.named(name), agent, supervision
+        )
         self.cells[name] = cell
         node.bus.shared(HistoryWriter).hosting(True)
-        if other := left_behind(nodes, node, name, agent):
+        if not is_singleton(agent) and (other := left_behind(nodes, node, name, agent)):
             node.log.warning(
                 f"an earlier version of agent {name!r} is still running in this program, and answers, too",
                 on=other,

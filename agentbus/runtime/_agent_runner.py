@@ -1,8 +1,8 @@
 """The state machine of one agent: start, supervision, restart and stop.
 
 The states are new -> starting -> running <-> restarting. Any state can lead to stopping -> stopped, or to failed if
-supervision gives up. A restart rebuilds the agent from its constructor arguments. The mailboxes and subscriptions are
-kept, so no message is missed.
+supervision gives up. An agent whose checkpoints a newer copy has taken over becomes superseded. A restart rebuilds the
+agent from its constructor arguments. The mailboxes and subscriptions are kept, so no message is missed.
 
 The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
 `_dispatcher`, and `Context.work` to `_work_executor`.
@@ -92,7 +92,7 @@ class AgentRunner(AgentHost):
         ran = self.running
         self.state = state
         self.running = state == "running" or draining
-        self.ended = state in ("failed", "stopped")
+        self.ended = state in ("failed", "stopped", "superseded")
         if self.running != ran:
             self._node.agent_changed(self.name)
 
@@ -170,27 +170,35 @@ class AgentRunner(AgentHost):
                     raise AgentStopped(text) from error
                 self._count_restart(now)
                 rebuild = True  # the hooks may have run in part, so the next attempt needs a new instance
-                await asyncio.sleep(decision.delay_s)
-                self._still_starting()
+                await self._pause_before_retry(decision.delay_s)
+
+    async def _pause_before_retry(self, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        self._still_starting()
 
     @property
     def unhandled(self) -> int:
         """The number of messages sent to this agent by name for which it has no behavior."""
         return self._intake.unhandled
 
-    async def accept(self, work: Work) -> None:
-        """Subscribes to these kinds of work only. Without any, waiting work is returned to its senders too."""
+    async def accept(self, work: Work, *, quarantined: bool) -> None:
+        """Subscribes to these kinds of work only. In quarantine, waiting work is returned to its senders too."""
         if self.state != "running":
             return
         await self._intake.accept(work)
-        if not work:
+        if quarantined:
             self.refuse_waiting("its agent is quarantined")
 
     def _run(self) -> None:
         self._become("running")
         if self.behaviors.every:
             self._tickers = tuple(
-                PeriodicTask(self, spec, getattr(self.agent, spec.name), self.ticks.setdefault(spec.name, Counters()))
+                PeriodicTask(
+                    self,
+                    spec,
+                    self.guarded(getattr(self.agent, spec.name)),
+                    self.ticks.setdefault(spec.name, Counters()),
+                )
                 for spec in self.behaviors.every
             )
         if beside := [spec.name for spec in self.behaviors.lifespans if spec.beside]:
@@ -200,6 +208,8 @@ class AgentRunner(AgentHost):
             )
         for worker in self.workers.values():
             worker.resume()
+        if self.unsaved is not None and self.unsaved.closed:  # a start hook has ignored a `Conflict`
+            self.superseded()
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
@@ -289,6 +299,8 @@ class AgentRunner(AgentHost):
 
     async def _restart(self, delay_s: float) -> None:
         await self._end_instance()
+        if self.ended:  # the last save has found a newer copy
+            return
         await asyncio.sleep(delay_s)
         self._become("starting")
         with suppress(AgentStopped):
@@ -312,6 +324,23 @@ class AgentRunner(AgentHost):
             worker.reject_waiting("the agent was given up")
         if tell:
             self._node.agent_ended(self.name, error, escalate)
+
+    def superseded(self) -> None:
+        """Makes the agent idle. A restart would take the checkpoints back, and the two copies would take turns."""
+        ran = self.state == "running"
+        if not ran and self.state != "restarting":
+            return
+        self.log.error(
+            "a newer copy of this agent has taken over its checkpoints, so this copy stays idle",
+            remedy="stop this copy, or set `singleton = True` in its class to keep it as a standby",
+        )
+        self._become("superseded")
+        self._intake.end()
+        self._interrupt()
+        for worker in self.workers.values():
+            worker.reject_waiting("a newer copy of its agent has taken over")
+        if ran:
+            self._lifecycle = self.port.bus.loop.create_task(self._end_instance(), name=f"{self.name}: end")
 
     def _interrupt(self) -> None:
         """Cancels every behavior but the one that calls this."""
@@ -402,6 +431,8 @@ class AgentRunner(AgentHost):
             self._life.abort()
             self._life = None
         self.port.bus.shared(ExecutorRegistry).close(self.name)
+        if self.unsaved is not None:
+            self.unsaved.close(crash=True)
         if self._lifecycle is not None:
             self._lifecycle.cancel()
         self._intake.end()
@@ -416,6 +447,8 @@ class AgentRunner(AgentHost):
             await life.end()
             if self._life is life:
                 self._life = None
+        if self.unsaved is not None:
+            self.unsaved.close()
         self.port.bus.shared(ExecutorRegistry).close(self.name)
 
     # -- statistics ------------------------------------------------------------------------------------------------

@@ -7,11 +7,9 @@ from dataclasses import replace
 
 from ..observability._counters import AgentStatistics, Backlog, Counters
 from ._agent_view import AgentHost
-from ._durable_worker import DurableWorker
+from ._durable_worker import TURNS_OF, DurableWorker
 from ._model_and_tool_metrics import AgentMeters, NodeMeters
 
-TURNS_OF = "_turns_of_"
-"""The prefix of the inner behavior that runs the durable turns of a method."""
 _UNUSED = AgentMeters()
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import inspect
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from ..agents._agent import Agent, policy_of
 from ..agents._agent_and_node_views import Handled, NodeView
@@ -18,6 +18,7 @@ from ..agents._bidding_policies import PolicyState
 from ..agents._middleware import Handler, adapted, stack
 from ..approvals import ApprovalDesk
 from ..content._public_api import Content
+from ..errors import Busy
 from ..messaging._sending_port import Port
 from ..observability._counters import ActivityTracker, NodeStatistics
 from ..peers import Electorate, PeerView
@@ -29,6 +30,7 @@ from ._event_worker import EventWorker
 from ._failure_reports import FailureReporter
 from ._reply_stream_writer import in_parts
 from ._request_worker import RequestWorker
+from ._unsaved_events import UnsavedEvents
 from ._work_executor import ExecutorRegistry
 
 if TYPE_CHECKING:
@@ -53,7 +55,8 @@ def source_of(kind: type[Agent]) -> str:
     return digest.hexdigest()
 
 
-State = Literal["new", "starting", "running", "restarting", "stopping", "stopped", "failed"]
+State = Literal["new", "standby", "starting", "running", "restarting", "superseded", "stopping", "stopped", "failed"]
+T = TypeVar("T")
 
 
 class AgentHost(ABC):
@@ -62,7 +65,8 @@ class AgentHost(ABC):
     `running` and `ended` are derived from `state`. They are plain attributes because they are read for every message.
     """
 
-    __slots__ = ("_log", "_node", "_rng", "agent", "ended", "name", "port", "running", "state", "workers")
+    __slots__ = ("_log", "_node", "_rng", "agent", "ended", "name", "port", "running", "state", "unsaved", "workers")
+    unsaved: UnsavedEvents | None
 
     def __init__(self, node: NodeView, port: Port, agent: Agent) -> None:
         self._node = node
@@ -72,6 +76,7 @@ class AgentHost(ABC):
         self.state: State = "new"
         self.running = self.ended = False
         self.workers: dict[str, BehaviorWorker] = {}
+        self.unsaved = None
         self._log: FilteringBoundLogger | None = None
         self._rng: random.Random | None = None
 
@@ -84,6 +89,21 @@ class AgentHost(ABC):
     @abstractmethod
     def failed(self, behavior: str, error: Exception) -> None:
         """See `AgentView.failed`."""
+
+    @abstractmethod
+    def superseded(self) -> None:
+        """See `AgentView.superseded`."""
+
+    def refusal(self, text: str) -> Busy:
+        return Busy(text)
+
+    @property
+    def fencing_token(self) -> int | None:
+        return None
+
+    def guarded(self, behavior: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
+        """Wraps a handler or a tick in the checks that must pass before it starts."""
+        return behavior
 
     # -- node services -------------------------------------------------------------------------------------------------
 
@@ -166,7 +186,7 @@ class AgentHost(ABC):
             if isinstance(spec, RpcSpec) and spec.meter is not None:
                 method = spec.meter.wrap(self.agent, spec, method)
             speaks = isinstance(spec, RpcSpec) and spec.parts
-            handler: Handler = stack(in_parts(method) if speaks else method, middleware)
+            handler: Handler = self.guarded(stack(in_parts(method) if speaks else method, middleware))
             key = self._key(spec)
             worker = self.workers.get(key)
             if worker is not None:

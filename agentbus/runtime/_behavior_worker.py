@@ -249,6 +249,10 @@ class BehaviorWorker(ABC):
     async def prepare(self) -> None:  # noqa: B027 - most workers have nothing to do
         """Called once before the agent starts. Raises an error if the behavior cannot work on this node."""
 
+    def reset(self) -> None:
+        """Called before each term of a singleton, to forget the messages of the previous term."""
+        self.halt("its agent has moved to another node")
+
     def abort(self) -> None:  # noqa: B027
         """Called when the agent ends as if its process had crashed."""
 

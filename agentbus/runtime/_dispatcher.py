@@ -26,7 +26,7 @@ from ..messaging._inbound_message import Inbound, Listener
 from ..messaging._ping import PingCall
 from ..messaging._port_base import warn_of_default_package
 from ..messaging._request_call import RequestCall
-from ..messaging._serialization import Pace, full_name, parse_json
+from ..messaging._serialization import STANDBY_TYPE, Pace, StandbyQuery, full_name, parse_json
 from ..transports._interface import Subscription
 from ._behavior_worker import BehaviorWorker, answer
 from ._bidder import Bidder
@@ -281,6 +281,10 @@ class Dispatcher:
                 self._probe.received(inbound)
             for index in range(len(inbound.frame.payloads)):
                 answer(host, inbound, index, Pace())
+            return
+        if kind == STANDBY_TYPE:  # this agent has started since the caller's request, which can now be sent again
+            for index in range(len(inbound.frame.payloads)):
+                answer(host, inbound, index, StandbyQuery())
             return
         if kind == DESCRIBE and inbound.reply:
             self._describe(inbound)

@@ -14,12 +14,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
-from ..agents._agent import Agent
+from ..agents._agent import Agent, is_singleton
 from ..errors import AgentBusError
 from ..transports._interface import Headers
-
-if TYPE_CHECKING:
-    from ._node import Node
 
 if TYPE_CHECKING:
     from ._node import Node
@@ -63,7 +60,7 @@ async def warn_of_duplicates(node: Node) -> None:
 
     Nodes with signed frames skip the check, because the broker does not allow them to send discovery queries.
     """
-    names = list(node.cells)
+    names = [name for name, cell in node.cells.items() if not is_singleton(cell.agent)]
     if len(names) > MAX_NAMES or node.bus.guard is not None:
         return
     known: set[tuple[str, str]] = set()

@@ -24,6 +24,8 @@ from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
 from ._backlog_poller import BacklogPoller
 from ._durable_worker import DurableWorker
+from ._stream_reader import StreamReader
+from ._unsaved_events import PositionedEvents
 
 OPERATOR = "operator"
 
@@ -53,7 +55,7 @@ class ReturnedJob(JobView):
 class DurableConsumer:
     """Consumes, decodes and verifies the durable events that match `topic`, and passes them to one worker."""
 
-    __slots__ = ("_bus", "_name", "_on_claim", "_realm", "_spec", "_topic", "_type", "_worker")
+    __slots__ = ("_bus", "_name", "_on_claim", "_reader", "_realm", "_spec", "_topic", "_type", "_worker")
 
     def __init__(self, bus: Bus, realm: NodeView, spec: OnSpec, topic: str, worker: DurableWorker) -> None:
         self._bus = bus
@@ -62,6 +64,7 @@ class DurableConsumer:
         self._topic = topic
         self._worker = worker
         self._on_claim = partial(self._claimed, worker.offer)
+        self._reader: StreamReader | None = None
         self._type = full_name(spec.type)
         self._name = f"{worker.durable}--{type_token(self._type)}"
 
@@ -84,12 +87,18 @@ class DurableConsumer:
             ack_wait_s=self._spec.ack_wait_s,
             max_in_flight=1,
         )
-        consumptions = [await consume(events, self._hear)]
+        if isinstance(unsaved := self._worker.unsaved, PositionedEvents):
+            consume = partial(unsaved.read, exact=self._spec.exact)
+        consumptions: list[Consumption] = [await consume(events, self._hear)]
         try:
             consumptions.append(await consume(returned, self._hear_returned))
         except BaseException:
             consumptions[0].stop()
             raise
+        if isinstance(consumptions[0], StreamReader):  # it has no consumer on the broker, and monitors itself
+            self._reader = consumptions[0]
+            self._reader.report = partial(setattr, self._worker, "backlog")
+            return consumptions
         self._realm.stream_watch.read_by(self._name, events.filters, self._worker.lost)
         return [*consumptions, self._bus.shared(BacklogPoller).watch(self._worker, streams.log, self._name)]
 
@@ -120,6 +129,8 @@ class DurableConsumer:
         self, then: Callable[[Inbound], None], inbound: Inbound, job: Job, error: AgentBusError | None
     ) -> None:
         """Passes an event to `then`, unless the guard has refused it. `job` replaces the original job."""
+        if self._reader is not None and self._reader.stopped:  # the event belongs to a term that has ended
+            return
         inbound.job = job
         if error is None:
             then(inbound)
@@ -176,4 +187,5 @@ class DurableConsumer:
     def _offer_returned(self, job: Job) -> None:
         inbound = self._decoded(job, self._type)
         if inbound is not None:
+            self._worker.returned = job.sequence
             self._worker.offer(inbound)

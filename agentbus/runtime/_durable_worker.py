@@ -9,6 +9,8 @@
 nothing, so its events are delivered again. While an event waits or is handled here, the worker reports progress to the
 stream, so that no other member receives it.
 
+If the agent has checkpoints, an event is acknowledged only after a checkpoint contains it (see `_unsaved_events`).
+
 By default a first attempt is not stored, which saves a write for nearly every event. The delivery count shows the next
 process that there was one. From the second delivery on, an attempt is stored before its handler starts. So the attempt
 counts even if the handler kills the process.
@@ -22,6 +24,7 @@ from collections import deque
 from collections.abc import Collection, Coroutine, Hashable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from .._backoff import backoff_s
@@ -50,7 +53,10 @@ from ..observability._counters import Backlog
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
+from ._unsaved_events import UnsavedEvents
 
+TURNS_OF = "_turns_of_"
+"""The prefix of the inner behavior that runs the durable turns of a method."""
 MAX_IN_FLIGHT = 256
 """The largest number of waiting or running events in a worker, even if its mailbox is larger."""
 TRANSFER_S = 5.0
@@ -72,7 +78,11 @@ class Superseded(Exception):
 
 
 class DurableWorker(BehaviorWorker):
-    """Runs a durable `@on`. `begin` must be called before the first event is offered."""
+    """Runs a durable `@on`. `begin` must be called before the first event is offered.
+
+    Attributes:
+        returned: the sequence number of the last dead letter that was sent back.
+    """
 
     __slots__ = (
         "_attempts",
@@ -85,9 +95,11 @@ class DurableWorker(BehaviorWorker):
         "_retries_s",
         "_settled",
         "_settled_before",
+        "_unsaved",
         "_watching",
         "backlog",
         "on_spec",
+        "returned",
     )
 
     def __init__(self, host: AgentView, spec: OnSpec, handler: Handler) -> None:
@@ -100,6 +112,8 @@ class DurableWorker(BehaviorWorker):
         self._attempts: AttemptStore | None = None
         self._consumer = ""
         self._held: dict[Hashable, Job] = {}
+        self._unsaved: dict[Hashable, Job] = {}  # the handled events that no checkpoint contains yet
+        self.returned = 0
         self._settled: set[Hashable] = set()
         self._settled_before: set[Hashable] = set()
         self._watching = False
@@ -109,6 +123,16 @@ class DurableWorker(BehaviorWorker):
     def begin(self, consumer: str, attempts: AttemptStore) -> None:
         """Sets the consumer that feeds this worker, and the store for its attempts."""
         self._consumer, self._attempts = consumer, attempts
+
+    def reset(self) -> None:
+        super().reset()
+        self._settled, self._settled_before, self.backlog = set(), set(), Backlog()
+
+    @property
+    def unsaved(self) -> UnsavedEvents | None:
+        """Ties this worker's events to the agent's checkpoints. A durable turn has its own journal instead."""
+        unsaved = self.host.unsaved
+        return None if unsaved is None or self.spec.name.startswith(TURNS_OF) else unsaved
 
     @property
     def max_in_flight(self) -> int:
@@ -123,6 +147,8 @@ class DurableWorker(BehaviorWorker):
             self._let_go(self.host.port.bus.loop.time())
             if known in self._held:
                 return
+        if known in self._unsaved:
+            return
         if known in self._settled or known in self._settled_before:
             job.ack()
             return
@@ -142,9 +168,9 @@ class DurableWorker(BehaviorWorker):
         """Reports progress for all events that this worker holds. The node's deadline queue calls it."""
         self._watching = False
         self._let_go(self.host.port.bus.loop.time())
-        for job in self._held.values():
+        for job in (*self._held.values(), *self._unsaved.values()):
             job.progress()
-        if self._held:
+        if self._held or self._unsaved:
             self._watch()
 
     def _watch(self) -> None:
@@ -224,8 +250,12 @@ class DurableWorker(BehaviorWorker):
             attempts, number = started
             attempt = number, self._patience.spent(attempts)
         context = Context(self.host, inbound, 0, attempt)
+        unsaved, saved = self.unsaved, False
         try:
-            await self.handler(message, context)
+            if unsaved is None:
+                await self.handler(message, context)
+            else:
+                saved = await unsaved.handle(job, partial(self.handler, message, context))
         except Superseded:
             self.counters.dropped += 1
         except BaseException as raised:
@@ -234,13 +264,32 @@ class DurableWorker(BehaviorWorker):
                 self.counters.dropped += 1
                 self._cut_off(job, attempts)
                 raise
-            await self._failed(job, error, attempts)
+            if unsaved is not None and unsaved.closed:  # the handler could not save, which is not the event's fault
+                self._cut_off(job, attempts)
+            else:
+                await self._failed(job, error, attempts)
         else:
-            job.ack()
-            self._settle(known)
-            if attempts is not _FIRST:
-                self._log.forget(job)
             self.counters.handled += 1
+            if unsaved is None:
+                self._acknowledge(job, known, attempts)
+            else:
+                self._unsaved[known] = job
+                capacity = 1 if job.sequence == self.returned else self.max_in_flight
+                unsaved.hold(job, partial(self._saved, job, known, attempts), saved=saved, capacity=capacity)
+
+    def _acknowledge(self, job: Job, known: Hashable, attempts: Attempts) -> None:
+        job.ack()
+        self._settle(known)
+        if attempts is not _FIRST:
+            self._log.forget(job)
+
+    def _saved(self, job: Job, known: Hashable, attempts: Attempts, saved: bool) -> None:
+        """Acknowledges an event that a checkpoint contains, or returns an event that this instance will never save."""
+        self._unsaved.pop(known, None)
+        if saved:
+            self._acknowledge(job, known, attempts)
+        else:
+            job.retry()
 
     async def _whole(self, inbound: Inbound, job: Job) -> Inbound | None:
         """Fetches the content of an event that exceeds the broker's size limit. Returns None if the job was settled

@@ -304,4 +304,4 @@ class RequestWorker(BehaviorWorker):
         if inbound.engagement is not None:
             inbound.engagement.end()
         for index in places:
-            answer(self.host, inbound, index, Busy(f"{self.host.name}.{self.spec.name}: {why}"))
+            answer(self.host, inbound, index, self.host.refusal(f"{self.host.name}.{self.spec.name}: {why}"))

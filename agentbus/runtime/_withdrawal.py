@@ -60,7 +60,7 @@ class Withdrawal:
                     continue
                 withdrawn.add(name)
                 with suppress(AgentBusError):  # The broker is unavailable, and the next step tries again.
-                    await runner.accept(self._work_of(runner, weight))
+                    await runner.accept(self._work_of(runner, weight), quarantined=weight <= 0)
                     if weight >= 1:
                         withdrawn.remove(name)
             withdrawn &= self.runners.keys()

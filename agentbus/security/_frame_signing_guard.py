@@ -248,6 +248,11 @@ class Guard:
         writer = f"{node}:{boot_us:x}:{self._begun}"
         self._positions = ClaimStore(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
 
+    async def aclose(self) -> None:
+        """Store what the guard has not stored yet. A node that stops gracefully calls this method before `end`."""
+        if self._positions is not None:
+            await self._positions.flush()
+
     def end(self) -> None:
         """Stop the guard when its node has stopped. A second call does nothing."""
         if self._positions is not None:

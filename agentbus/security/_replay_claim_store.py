@@ -164,7 +164,7 @@ class ClaimStore:
         self._ready = asyncio.Lock()
         self._made = False
         self._lines: dict[str, _ConsumerBacklog] = {}
-        self._closed = False
+        self._closed = self._flushing = False
 
     def judge(self, consumer: str, delivery: Claimant) -> None:
         """Queue a delivery. Its callback `then` is called from the event loop, in delivery order."""
@@ -181,6 +181,14 @@ class ClaimStore:
         (line.pages.get(page) or line.kept(page)).completed.append((stream, number, place))
         if line.task is None:
             self._go_on(consumer, line)
+
+    async def flush(self) -> None:
+        """Write the completions now. Otherwise their claims would stay open after the node has stopped."""
+        self._flushing = True
+        for line in self._lines.values():
+            line.wake.set()
+        if tasks := [line.task for line in self._lines.values() if line.task is not None]:
+            await asyncio.wait(tasks)
 
     def close(self) -> None:
         """Stop all tasks. Pending deliveries get no verdict, and the broker will redeliver them."""
@@ -202,11 +210,13 @@ class ClaimStore:
                     continue
                 line.wake.clear()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(REST_S):
+                    async with asyncio.timeout(0 if self._flushing else REST_S):
                         await line.wake.wait()
                         continue
                 for page in line.unwritten()[:BATCH]:
-                    await self._commit(consumer, page, line.kept(page), [])
+                    failed = isinstance(await self._commit(consumer, page, line.kept(page), []), AgentBusError)
+                    if failed and self._flushing:
+                        return
         finally:
             line.task = None
 

@@ -154,31 +154,24 @@ class NodeController:
         return [successor(agent) for agent in self._agents]
 
 
-def _successor(successors: dict[int, Agent | None], value: Any, depth: int = 0) -> Any:
-    """Replace the agents of a node by their successors, also inside a constructor argument.
+def _successor(successors: dict[int, Agent | None], value: Any) -> Any:
+    """Replace an agent of the node by its successor, also in a bound method or a tuple. Other values are unchanged.
 
-    A restarted process would create all of its agents again, and connect the new instances. A collection without such
-    an agent is not copied, because a scenario may collect results in it.
+    A restarted process would create all of its agents again, and connect the new instances. Lists and dictionaries are
+    not copied, because a scenario may collect results in them.
 
     Args:
         successors: The successor of each agent of the node by the agent's id, or None until it has been created.
-        depth: The number of collections that contain the value.
     """
     if id(value) in successors:
         if successors[id(value)] is None:
-            successors[id(value)] = value  # ends the recursion if the agent is among its own arguments
             successors[id(value)] = again(value, partial(_successor, successors))
         return successors[id(value)]
     if isinstance(value, MethodType) and id(value.__self__) in successors:
         return MethodType(value.__func__, _successor(successors, value.__self__))
-    kind = cast("type[Any]", type(value))
-    if kind not in (list, tuple, dict) or depth > 1:
-        return value
-    old: list[Any] = list(value.values() if kind is dict else value)
-    new = [_successor(successors, item, depth + 1) for item in old]
-    if all(first is second for first, second in zip(old, new, strict=True)):
-        return value
-    return dict(zip(value, new, strict=True)) if kind is dict else kind(new)
+    if type(value) is tuple:
+        return tuple(_successor(successors, item) for item in cast("tuple[Any, ...]", value))
+    return value
 
 
 class SimulationEnvironment:

@@ -227,9 +227,16 @@ class Position(NamedTuple):
 
 
 class DetailedPosition(Position):
-    """A `Position` that also counts the unsettled messages, and those of them that were delivered more than once."""
+    """A `Position` that also counts the unsettled messages, and those of them that were delivered more than once.
 
-    unsettled = redelivered = 0
+    `settled_up_to` is a sequence number up to which all of the consumer's messages are settled.
+    """
+
+    unsettled = redelivered = settled_up_to = 0
+
+
+class NoConsumer(StorageFailed):
+    """The stream has no consumer with the given name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

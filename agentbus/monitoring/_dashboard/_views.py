@@ -117,7 +117,7 @@ class PageViews:
             ]
             lost = (name for (where, _), silence in fleet.silent.items() if where == node for name in silence.agents)
             agents += [] if services else [{"name": name, "state": "lost", "problem": False} for name in lost]
-            agents.sort(key=lambda agent: not agent["problem"] and agent["state"] == "running")
+            agents.sort(key=lambda agent: not agent["problem"] and agent["state"] in ("running", "standby"))
             state = incident.stage if incident else "running" if services else "silent"
             if f"vanished/{node}" in keys and state in ("silent", "healed", "injected"):
                 state = "vanished"

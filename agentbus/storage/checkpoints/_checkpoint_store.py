@@ -21,6 +21,7 @@ from math import inf
 
 from ..._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge
+from ...runtime._unsaved_events import Progress
 from ...transports._interface import MAX_BATCH
 from .._pending_write import OutcomeUnknown, PendingWrite, Version
 from .._store_access import backend_of
@@ -61,6 +62,8 @@ class _CheckpointWriter:
         loaded_revision, loaded_s: The revision and the broker's time of the newest write that the load has found.
         pending: The last save while its outcome is unknown, with the contents that it gives to its slot.
         fenced: Whether another writer has taken the name.
+        progress: A singleton's position in the stream of durable events. Each save stores it again, so that a program
+            that edits the state does not make the singleton repeat its events.
     """
 
     slots: list[_Slot]
@@ -71,6 +74,7 @@ class _CheckpointWriter:
     pending: tuple[PendingWrite, _Slot] | None = None
     saved: bool = False
     fenced: bool = False
+    progress: Progress | None = None
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def follows(self, head: Version) -> bool:
@@ -190,7 +194,9 @@ class Checkpoints:
         number = max(slot.number for slot in writer.slots) + 1
         index = number % self._keep
         slot, key = writer.slots[index], f"{name}.{index}"
-        head, chunks = split(state, number=number, version=self._version, room=self._store.max_value)
+        head, chunks = split(
+            state, number=number, version=self._version, room=self._store.max_value, progress=writer.progress
+        )
         changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
         changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
         changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
@@ -223,7 +229,11 @@ class Checkpoints:
         revision = max((head.entry.revision for head in heads if head), default=0)
         time_s = max((head.time_s for head in heads if head), default=-inf)
         authors = {author for head in heads if head and (author := _author(head))}
-        return _CheckpointWriter([_slot(head) for head in heads], self._backend.new_id(), authors, revision, time_s)
+        writer = _CheckpointWriter([_slot(head) for head in heads], self._backend.new_id(), authors, revision, time_s)
+        if (newest := max(filter(None, heads), key=lambda head: _slot(head).number, default=None)) is not None:
+            with suppress(CheckpointInvalid):
+                writer.progress = read_head(newest.entry.value, "").progress
+        return writer
 
     async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
         heads = await self._heads(name, confirmed=confirmed)
@@ -257,11 +267,24 @@ class Checkpoints:
             state = joined(head, await self._chunks(f"{name}.{index}", head, confirmed=True), what)
         if head.version != self._version and convert is not None:
             state = convert(state, head.version)
+        self._writers[name].progress = head.progress
         return None if state is None else Checkpoint(name=name, number=head.number, state=state)
 
     async def _chunks(self, key: str, head: Head, *, confirmed: bool) -> list[bytes | None]:
         found = [await self._backend.latest(f"{key}.{at}", confirmed=confirmed) for at in range(head.chunks)]
         return [None if chunk is None or chunk.entry.deleted else chunk.entry.value for chunk in found]
+
+
+class AgentCheckpoints(Checkpoints):
+    """The checkpoints of a `CheckpointedAgent`, which also hold its progress. Call `claim` first."""
+
+    def progress_of(self, name: str) -> Progress | None:
+        """Return the progress that was last loaded or set."""
+        return self._writers[name].progress
+
+    def set_progress(self, name: str, progress: Progress | None) -> None:
+        """Set the progress for the next save."""
+        self._writers[name].progress = progress
 
 
 def _author(head: Version) -> str | None:

@@ -2,25 +2,27 @@
 
 A state belongs to an agent name in a realm. An agent that starts under that name, on any node, continues from the
 newest checkpoint and saves it again at once. If two agents with one name run, only the one that started last can save,
-or the first to save if the name had no checkpoint. Each save of the other agent raises `Conflict`, which is counted and
-logged.
+or the first to save if the name had no checkpoint. The next save of the other agent raises `Conflict`, and that agent
+stops working. `runtime._unsaved_events` ties the agent's durable events to its saves.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import ClassVar, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
-from ...agents._agent import Agent
+from ...agents._agent import Agent, is_singleton
 from ...agents._decorators import every, on_start, on_stop
-from ...agents._handler_context import Context
+from ...agents._handler_context import Context, host_of
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...messaging._site_placement import site_of
+from ...runtime._unsaved_events import PositionedEvents, Progress, UnsavedEvents
 from ...transports._stream_specs import REPLICAS, default
 from .._key_value_bucket import Bucket
-from ._checkpoint_store import Checkpoints
+from ._checkpoint_store import AgentCheckpoints
 
 TICK_S = 1.0
 """Seconds between two checks whether a save is due."""
@@ -45,10 +47,14 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
+    A durable event is acknowledged only after a checkpoint contains it, so it changes the saved state at least once.
+    With ``singleton = True``, it changes the saved state exactly once.
+
     Attributes:
         checkpoint_bucket: The name of the bucket that stores the checkpoints. By default, all agents of a realm share
             one bucket.
-        checkpoint_every_s: Seconds between saves, at least 1. An unchanged state is not saved again.
+        checkpoint_every_s: Seconds between saves, at least 1. An unchanged state is not saved again, unless
+            the agent has handled durable events. The agent saves earlier if many such events are waiting for a save.
         checkpoint_version: The version of the state format. When the format changes, increase this number and implement
             `upgrade_checkpoint`.
         checkpoint_replicas: The number of copies of the bucket in a cluster. By default, a new bucket gets up to three.
@@ -62,11 +68,11 @@ class CheckpointedAgent(Agent):
     checkpoint_replicas: ClassVar[int] = REPLICAS
     checkpoint_bucket_bytes: ClassVar[int] = default(256 << 20)
 
-    __checkpoints: Checkpoints | None = None
+    __checkpoints: AgentCheckpoints | None = None
+    __unsaved: UnsavedEvents | None = None
     __saved: bytes | None = None
     __saved_at: float = 0.0
     __reconnects: int = 0
-    __replaced: bool = False
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
@@ -114,7 +120,7 @@ class CheckpointedAgent(Agent):
             max_bytes=self.checkpoint_bucket_bytes,
             site=site_of(ctx.transport),
         )
-        self.__checkpoints = Checkpoints(
+        self.__checkpoints = AgentCheckpoints(
             bucket,
             version=self.checkpoint_version,
             upgrade=self.upgrade_checkpoint,
@@ -126,18 +132,22 @@ class CheckpointedAgent(Agent):
             self.restore(found.state)
             self.__saved = found.state
             ctx.log.info("checkpoint restored", number=found.number, size=len(found.state))
+        host, save = host_of(ctx), partial(self.save_checkpoint, ctx)
+        if is_singleton(self):
+            self.__unsaved = PositionedEvents(host, save, self.__checkpoints.progress_of(ctx.me) or Progress())
+        else:
+            self.__unsaved = UnsavedEvents(host, save)
+        host.unsaved = self.__unsaved
 
     @every(TICK_S)
     async def save_when_due(self, ctx: Context) -> None:
         """Save if a save is due. If the store is unavailable, try again at the next tick."""
-        if ctx.now() - self.__saved_at < self.checkpoint_every_s:
+        early = self.__unsaved is not None and self.__unsaved.due
+        if not early and ctx.now() - self.__saved_at < self.checkpoint_every_s:
             return
         try:
             await self.save_checkpoint(ctx)
         except Conflict:
-            if not self.__replaced:
-                ctx.log.error("another agent with this name has taken over its checkpoints, so this one cannot save")
-            self.__replaced = True
             raise
         except (StorageFailed, NotConnected) as error:
             ctx.log.warning("checkpoint not saved", error=str(error))
@@ -145,6 +155,11 @@ class CheckpointedAgent(Agent):
     @on_stop
     async def save_at_the_end(self, ctx: Context) -> None:
         """Save one last time. Raises the errors of `save_checkpoint`."""
+        if self.__unsaved is not None and self.__unsaved.closed:
+            return
+        if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:
+            ctx.log.warning("a durable handler was cancelled, so the next holder starts from the previous checkpoint")
+            return
         try:
             await self.save_checkpoint(ctx)
         except (StorageFailed, NotConnected, asyncio.CancelledError):
@@ -154,17 +169,32 @@ class CheckpointedAgent(Agent):
     async def save_checkpoint(self, ctx: Context) -> None:
         """Save now if the state has changed since the last save, or if the node has reconnected since then.
 
+        A singleton first waits for its running durable handlers. If the caller is such a handler, the checkpoint counts
+        the handler's event as done, and the event is not retried even if the handler raises an exception afterwards.
+
         Raises:
-            Conflict: An agent with this name that started later has saved.
+            Conflict: An agent with this name that started later has saved. This agent then stops working.
             StorageFailed: The write was not acknowledged in time.
         """
-        taken = self.snapshot()
-        state = taken if isinstance(taken, bytes) else taken.SerializeToString(deterministic=True)
-        reconnects = _reconnects(ctx)  # the broker may have been restored from a backup meanwhile
-        if self.__checkpoints is not None and (state != self.__saved or reconnects != self.__reconnects):
-            self.__saved = None  # a save that fails may still replace the saved state
-            await self.__checkpoints.save(ctx.me, state)
-            self.__saved, self.__reconnects = state, reconnects
+        checkpoints, unsaved = self.__checkpoints, self.__unsaved
+        if checkpoints is None or unsaved is None:  # the agent has not started
+            return
+        try:
+            async with unsaved.commit() as must_write:
+                taken, progress = self.snapshot(), unsaved.progress()
+                state = taken if isinstance(taken, bytes) else taken.SerializeToString(deterministic=True)
+                reconnects = _reconnects(ctx)  # the broker may have been restored from a backup meanwhile
+                saved = self.__saved, checkpoints.progress_of(ctx.me), self.__reconnects
+                if must_write or (state, progress, reconnects) != saved:
+                    self.__saved = None  # a save that fails may still replace the saved state
+                    checkpoints.set_progress(ctx.me, progress)
+                    await checkpoints.save(ctx.me, state)
+                    self.__saved, self.__reconnects = state, reconnects
+        except Conflict:
+            if not unsaved.closed:
+                host_of(ctx).superseded()
+                unsaved.close()
+            raise
         self.__saved_at = ctx.now()
 
 

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
+from ...runtime._stream_reader import StreamPosition
+from ...runtime._unsaved_events import Progress
 from ...wire.v1 import checkpoints_pb2 as wire
 
 FORMAT = 1
@@ -27,11 +29,15 @@ class Head:
     digest: bytes
     chunks: int
     state: bytes = b""
+    progress: Progress | None = None
 
 
-def split(state: bytes, *, number: int, version: int, room: int) -> tuple[bytes, tuple[bytes, ...]]:
+def split(
+    state: bytes, *, number: int, version: int, room: int, progress: Progress | None = None
+) -> tuple[bytes, tuple[bytes, ...]]:
     """Split a state into a head and chunks of at most `room` bytes each."""
-    small = len(state) + HEAD_BYTES <= room
+    encoded = None if progress is None else _encode_progress(progress)
+    small = len(state) + HEAD_BYTES + (0 if encoded is None else encoded.ByteSize()) <= room
     chunks = () if small else tuple(state[at : at + room] for at in range(0, len(state), room))
     head = wire.CheckpointHead(
         format=FORMAT,
@@ -41,8 +47,24 @@ def split(state: bytes, *, number: int, version: int, room: int) -> tuple[bytes,
         digest=hashlib.sha256(state).digest(),
         chunks=len(chunks),
         state=state if small else b"",
+        progress=encoded,
     )
-    return head.SerializeToString(), chunks
+    return head.SerializeToString(deterministic=True), chunks
+
+
+def _encode_progress(progress: Progress) -> wire.CheckpointProgress:
+    positions = {
+        name: wire.CheckpointProgress.Position(after=position.after, time_s=position.time_s, open=position.open)
+        for name, position in progress.positions.items()
+    }
+    return wire.CheckpointProgress(crashes=progress.crashes, positions=positions)
+
+
+def _decode_progress(progress: wire.CheckpointProgress) -> Progress:
+    positions = {
+        name: StreamPosition(one.after, one.time_s, dict(one.open)) for name, one in progress.positions.items()
+    }
+    return Progress(progress.crashes, positions)
 
 
 def read_head(value: bytes, what: str) -> Head:
@@ -61,6 +83,7 @@ def read_head(value: bytes, what: str) -> Head:
         digest=head.digest,
         chunks=head.chunks,
         state=head.state,
+        progress=_decode_progress(head.progress) if head.HasField("progress") else None,
     )
 
 

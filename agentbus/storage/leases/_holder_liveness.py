@@ -19,12 +19,12 @@ class HolderLiveness:
 
     Args:
         port: Sends the probes to the broker.
-        peers: The agents that this node knows to be alive.
+        peers: The agents that this node knows to be alive, or None to rely on the broker alone.
         looks: A node counts as ended after this many consecutive polls find no subscriber for it. Choose enough polls
             for a node to reconnect after a short outage.
     """
 
-    def __init__(self, port: Port, peers: PeerView, *, looks: int) -> None:
+    def __init__(self, port: Port, peers: PeerView | None, *, looks: int) -> None:
         self._port = port
         self._peers = peers
         self._looks = looks
@@ -40,7 +40,8 @@ class HolderLiveness:
             return holder.epoch < bus.epoch
         if holder != self._holder:
             self._holder, self._seen, self._nobody, self._gone = holder, False, False, 0
-        alive = any((peer.node, peer.id.epoch) == (holder.node, holder.epoch) for peer in self._peers.alive())
+        peers = () if self._peers is None else self._peers.alive()
+        alive = any((peer.node, peer.id.epoch) == (holder.node, holder.epoch) for peer in peers)
         self._gone = self._gone + 1 if self._nobody else 0
         if self._gone >= self._looks or (self._seen and not alive):
             return True

@@ -26,7 +26,7 @@ from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFai
 from ...messaging._port_replies import send_note
 from ...messaging._realm_event_history import keep_private
 from ...messaging._serialization import Signs, full_name
-from ...runtime._agent_statistics import TURNS_OF
+from ...runtime._durable_worker import TURNS_OF
 from ...runtime._model_and_tool_metrics import turn_outcomes
 from .._pending_write import REFUSALS
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn

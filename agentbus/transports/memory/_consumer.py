@@ -86,6 +86,7 @@ class MemoryConsumer:
         attempts = {sequence: following - 1 for sequence, following in self._again.items()}
         attempts |= {sequence: each.attempt for sequence, each in self._unsettled.items()}
         position.unsettled, position.redelivered = len(attempts), sum(attempt > 1 for attempt in attempts.values())
+        position.settled_up_to = min(attempts, default=self._delivered + 1) - 1
         return position
 
     def dispatch(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[UnsettledDelivery]:

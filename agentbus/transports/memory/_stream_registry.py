@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ..._subjects import check_name, check_subject
 from ...errors import StorageFailed
 from .._interface import ConsumerSpec, Job, Position, StoredMessage, StreamSpec, StreamState
+from .._stream_specs import NoConsumer
 from ._connection import MemoryConnection
 from ._consumer import MemoryConsumer, PullSubscription, UnsettledDelivery
 from ._ordered_consumer import FollowerMessage, MemoryOrderedConsumer, message_of
@@ -72,7 +73,7 @@ class StreamRegistry:
         """See `Inspecting.consumer_position`."""
         found = self._consumers.get((stream, consumer))
         if found is None:
-            raise StorageFailed(f"stream {stream} has no consumer {consumer}")
+            raise NoConsumer(f"stream {stream} has no consumer {consumer}")
         return found.position()
 
     def delete(self, stream: str, sequence: int, now: float) -> bool:

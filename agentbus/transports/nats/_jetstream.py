@@ -18,7 +18,7 @@ from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamSpec, StreamState
-from .._stream_specs import DetailedPosition, WriteRefused, is_default
+from .._stream_specs import DetailedPosition, NoConsumer, WriteRefused, is_default
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 from ._stream_configuration import configuration_of, needed_changes, spec_of, state_of
@@ -40,6 +40,7 @@ FORMING_S = 3.0
 
 STREAM_DIFFERS = 10058
 STREAM_MISSING = 10059
+CONSUMER_MISSING = 10014
 CONSUMER_EXISTS = (10105, 10148)
 _TOO_FEW_SERVERS = 10005
 """There are too few servers for a stream's replicas. The error is the same while a cluster is still forming."""
@@ -239,9 +240,15 @@ class JetStream:
     async def position(self, stream: str, consumer: str, deadline: float) -> Position:
         """See `Inspecting.consumer_position`."""
         what = f"the state of consumer {consumer!r} is not known"
-        found = await self.api(f"CONSUMER.INFO.{stream}.{consumer}", {}, what, deadline)
+        try:
+            found = await self.api(f"CONSUMER.INFO.{stream}.{consumer}", {}, what, deadline)
+        except ApiError as error:
+            if error.number == CONSUMER_MISSING:
+                raise NoConsumer(str(error)) from None
+            raise
         position = DetailedPosition(found["delivered"]["stream_seq"], found["num_pending"])
         position.unsettled, position.redelivered = found["num_ack_pending"], found["num_redelivered"]
+        position.settled_up_to = found["ack_floor"]["stream_seq"]
         return position
 
     async def replicas(self, stream: str, deadline: float) -> int:

@@ -1,11 +1,12 @@
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
-    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state")
+    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -13,6 +14,7 @@ class CheckpointHead(_message.Message):
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     CHUNKS_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     format: int
     number: int
     version: int
@@ -20,4 +22,36 @@ class CheckpointHead(_message.Message):
     digest: bytes
     chunks: int
     state: bytes
-    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ...) -> None: ...
+    progress: CheckpointProgress
+    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ...) -> None: ...
+
+class CheckpointProgress(_message.Message):
+    __slots__ = ("crashes", "positions")
+    class Position(_message.Message):
+        __slots__ = ("after", "time_s", "open")
+        class OpenEntry(_message.Message):
+            __slots__ = ("key", "value")
+            KEY_FIELD_NUMBER: _ClassVar[int]
+            VALUE_FIELD_NUMBER: _ClassVar[int]
+            key: int
+            value: int
+            def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+        AFTER_FIELD_NUMBER: _ClassVar[int]
+        TIME_S_FIELD_NUMBER: _ClassVar[int]
+        OPEN_FIELD_NUMBER: _ClassVar[int]
+        after: int
+        time_s: float
+        open: _containers.ScalarMap[int, int]
+        def __init__(self, after: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    class PositionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: CheckpointProgress.Position
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[CheckpointProgress.Position, _Mapping]] = ...) -> None: ...
+    CRASHES_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    crashes: int
+    positions: _containers.MessageMap[str, CheckpointProgress.Position]
+    def __init__(self, crashes: _Optional[int] = ..., positions: _Optional[_Mapping[str, CheckpointProgress.Position]] = ...) -> None: ...

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/failure.proto\x12\x10\x61gentbus.wire.v1\"\x8b\x01\n\x07\x46\x61ilure\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12\x12\n\nerror_type\x18\x03 \x01(\t\x12\x16\n\tretryable\x18\x04 \x01(\x08H\x00\x88\x01\x01\x12\x19\n\x0cneeds_stream\x18\x05 \x01(\x08H\x01\x88\x01\x01\x42\x0c\n\n_retryableB\x0f\n\r_needs_stream\"\x7f\n\x0b\x41gentFailed\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x03 \x01(\t\x12\x12\n\nerror_type\x18\x04 \x01(\t\x12\x0c\n\x04text\x18\x05 \x01(\t\x12\r\n\x05\x63ount\x18\x06 \x01(\x04\x12\x10\n\x08\x64\x65\x63ision\x18\x07 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/failure.proto\x12\x10\x61gentbus.wire.v1\"\xb5\x01\n\x07\x46\x61ilure\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12\x12\n\nerror_type\x18\x03 \x01(\t\x12\x16\n\tretryable\x18\x04 \x01(\x08H\x00\x88\x01\x01\x12\x19\n\x0cneeds_stream\x18\x05 \x01(\x08H\x01\x88\x01\x01\x12\x18\n\x0bnot_started\x18\x06 \x01(\x08H\x02\x88\x01\x01\x42\x0c\n\n_retryableB\x0f\n\r_needs_streamB\x0e\n\x0c_not_started\"\x7f\n\x0b\x41gentFailed\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x03 \x01(\t\x12\x12\n\nerror_type\x18\x04 \x01(\t\x12\x0c\n\x04text\x18\x05 \x01(\t\x12\r\n\x05\x63ount\x18\x06 \x01(\x04\x12\x10\n\x08\x64\x65\x63ision\x18\x07 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,7 +32,7 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.failure_pb
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_FAILURE']._serialized_start=53
-  _globals['_FAILURE']._serialized_end=192
-  _globals['_AGENTFAILED']._serialized_start=194
-  _globals['_AGENTFAILED']._serialized_end=321
+  _globals['_FAILURE']._serialized_end=234
+  _globals['_AGENTFAILED']._serialized_start=236
+  _globals['_AGENTFAILED']._serialized_end=363
 # @@protoc_insertion_point(module_scope)

@@ -162,3 +162,7 @@ class Credit(_message.Message):
 class Pace(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class StandbyQuery(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

@@ -45,7 +45,7 @@ function nodes({ nodes }) {
   const chip = (agent) => {
     const trouble = agent.problem ? "problem" : agent.state !== "running" && agent.state;
     const href = address("agent", { name: agent.name });
-    return h("li", h(`a.chip${trouble ? ".bad" : ""}`, { href }, agent.name, trouble && ` (${trouble})`));
+    return h("li", h(`a.chip${trouble && trouble !== "standby" ? ".bad" : ""}`, { href }, agent.name, trouble && ` (${trouble})`));
   };
   const step = ({ at_s, stage, text, by }) =>
     h("li", time(at_s), h("span", h(`strong.${TONES[stage]}`, stage), " ", text, by > 1 && h("span.muted", ` (${by} nodes)`)));

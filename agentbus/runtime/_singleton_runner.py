@@ -1,0 +1,208 @@
+"""The state machine of an agent with ``singleton = True``, which runs on only one node at a time.
+
+Every node that hosts the agent is a candidate for a lease, and is in the state "standby". The holder of the lease runs
+the agent for one *term*. A term ends when the lease is lost, another process has saved the agent's checkpoint, the
+agent is quarantined, or supervision restarts it. Each term has a new instance, and a new fencing token.
+
+A term ends in this order: the subscriptions end, the handlers are cancelled, `@on_stop` saves the last checkpoint, and
+the lease is released. The next holder therefore finds that checkpoint.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from .. import _upward as upward
+from ..agents._agent import Agent, mark_hosted
+from ..agents._agent_and_node_views import NodeView
+from ..agents._handler_context import Context
+from ..agents._supervision import Supervision
+from ..errors import AgentBusError, AgentStopped, Busy, ConfigurationError, said
+from ..messaging._inbound_message import Inbound
+from ..messaging._sending_port import Port
+from ..messaging._serialization import STANDBY_TYPE, NotStarted, StandbyQuery
+from ..transports._interface import Subscription
+from ._agent_runner import AgentRunner
+from ._behavior_worker import answer
+from ._dispatcher import Work
+
+T = TypeVar("T")
+
+RETRY_S = 1.0
+"""The shortest pause after a term that could not start, in seconds. A standby takes the lease during the pause."""
+
+
+class _StartFailed(Exception):
+    """A start hook has failed, and supervision allows another attempt after `delay_s` seconds."""
+
+    def __init__(self, delay_s: float) -> None:
+        self.delay_s = delay_s
+
+
+class SingletonRunner(AgentRunner):
+    """Runs an agent while this node holds the agent's lease. The arguments are those of `AgentRunner`."""
+
+    __slots__ = ("_lease", "_standby", "_token")
+
+    def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
+        super().__init__(node, port, agent, supervision)
+        self._lease = upward.SingletonLease(Context(self), agent, lambda: node.connections, self._end_term)
+        self._standby: Subscription | None = None
+        self._token: int | None = None
+
+    @property
+    def fencing_token(self) -> int | None:
+        return self._token
+
+    def guarded(self, behavior: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
+        lease = self._lease
+
+        async def while_held(*args: Any) -> T:
+            if not lease.confirmed:
+                await lease.wait_until_confirmed()  # The end of the term cancels this wait.
+            return await behavior(*args)
+
+        return while_held
+
+    def refusal(self, text: str) -> Busy:
+        return Busy(text) if self.state == "running" else NotStarted(text)
+
+    # -- starting a term -------------------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Runs the agent if its lease is free, and otherwise stands by. Raises as `AgentRunner.start` does."""
+        self._become("starting")
+        mark_hosted(self.agent, True)
+        self._bind()
+        try:
+            for worker in self.workers.values():
+                await worker.prepare()
+            free = await self._lease.open()
+            self._still_starting()
+            self._offer_to_stand_by(True)
+            if free:
+                await self._start_term(rebuild=False)
+            else:
+                self._become("standby")
+                self._lifecycle = self.port.bus.loop.create_task(self._next_term(0.0), name=f"{self.name}: stand by")
+        except BaseException:
+            self._intake.end()
+            self._become("failed")
+            await self._run_stop_hooks()
+            raise
+
+    async def _start_term(self, *, rebuild: bool) -> None:
+        self._become("starting")
+        self._token = self._lease.token
+        for worker in self.workers.values():
+            worker.reset()
+        await self._bring_up(rebuild=rebuild)
+        if self.unsaved is not None:
+            await self.unsaved.save()  # This fences the previous holder even if that holder has never saved.
+        self._still_starting()
+        await self._intake.begin()
+        self._still_starting()
+        self._run()
+        self.log.info("this node runs the singleton", fencing_token=self._token)
+        if self._lease.token != self._token or not self._lease.eligible:
+            self._end_term("the lease has ended during the start")
+
+    async def _next_term(self, delay_s: float) -> None:
+        """Stands by until this node holds the lease and the agent has started."""
+        while True:
+            await asyncio.sleep(delay_s)
+            await self._lease.acquire()
+            try:
+                await self._start_term(rebuild=True)
+                return
+            except _StartFailed as failed:
+                delay_s = max(failed.delay_s, RETRY_S)
+            except AgentStopped:
+                await self._run_stop_hooks()
+                return
+            except Exception as error:
+                self.log.error("the singleton could not start", error=f"{type(error).__name__}: {said(error)}")
+                lasting = isinstance(error, ConfigurationError) or not isinstance(error, AgentBusError)
+                delay_s = self._policy.max_backoff_s if lasting else RETRY_S
+            await self._resign()
+
+    async def _pause_before_retry(self, delay_s: float) -> None:
+        if self._lifecycle is None:  # The first start must return or raise, so it keeps the lease.
+            await super()._pause_before_retry(delay_s)
+        else:
+            raise _StartFailed(delay_s)
+
+    # -- ending a term ---------------------------------------------------------------------------------------------
+
+    def _end_term(self, why: str) -> None:
+        if self.state == "running":
+            self.log.warning("this node no longer runs the singleton", why=why)
+            self._interrupt()
+            self._become("restarting")
+            self._lifecycle = self.port.bus.loop.create_task(self._restart(0.0), name=f"{self.name}: stand by")
+
+    def superseded(self) -> None:
+        self._end_term("another process has saved its checkpoint")
+
+    async def accept(self, work: Work, *, quarantined: bool) -> None:
+        """Gives up the lease in quarantine. Otherwise all work is accepted, because no other copy runs."""
+        if self._lease.eligible == quarantined and self.state not in ("stopping", "stopped", "failed"):
+            self._lease.eligible = not quarantined
+            self._offer_to_stand_by(not quarantined)
+            if quarantined:
+                self._end_term("it is quarantined")
+
+    async def _restart(self, delay_s: float) -> None:
+        await self._resign()
+        await self._next_term(delay_s)
+
+    async def _resign(self) -> None:
+        self._become("restarting")
+        self._intake.end()
+        self.drop_waiting()
+        await self._end_instance()
+        self.drop_waiting()  # messages that the broker had already sent
+        self._become("standby")
+
+    def _give_up(self, error: AgentStopped, *, escalate: bool, tell: bool = True) -> None:
+        ran = self.state == "running"
+        super()._give_up(error, escalate=escalate, tell=tell)
+        if ran:
+            self._lifecycle = self.port.bus.loop.create_task(self._end_instance(), name=f"{self.name}: end")
+
+    def begin_stop(self) -> None:
+        self._lease.eligible = False
+        self._offer_to_stand_by(False)
+        super().begin_stop()
+
+    async def _run_stop_hooks(self) -> None:
+        await super()._run_stop_hooks()
+        self._token = None
+        if self.state == "restarting":
+            await self._lease.release()
+        else:
+            self._offer_to_stand_by(False)
+            await self._lease.close()
+
+    def abort(self) -> None:
+        super().abort()
+        self._offer_to_stand_by(False)
+        self._lease.abort()
+
+    # -- callers that wait for a holder ----------------------------------------------------------------------------
+
+    def _offer_to_stand_by(self, offer: bool) -> None:
+        """Starts or stops answering `StandbyQuery`, which tells a caller that its request is worth sending again."""
+        bus = self.port.bus
+        if offer and self._standby is None:
+            subject = bus.subjects.agent(self.name, STANDBY_TYPE)
+            self._standby = bus.listen(subject, self._answer_query, STANDBY_TYPE, "standby")
+        elif not offer and self._standby is not None:
+            self._standby.unsubscribe()
+            self._standby = None
+
+    def _answer_query(self, inbound: Inbound) -> None:
+        for index in range(len(inbound.frame.payloads)):
+            answer(self, inbound, index, StandbyQuery())

@@ -1,0 +1,273 @@
+"""Ties the durable events of an agent with checkpoints to its saves.
+
+An event that is acknowledged before a checkpoint contains it is lost in a crash. There are two remedies:
+
+* `UnsavedEvents` holds each acknowledgement until the next save, so an event changes the saved state at least once.
+* `PositionedEvents` is for singletons. The checkpoint also holds the position in the stream, and is taken only between
+  durable handlers, so an event changes the saved state exactly once. Acknowledgements are still held, because they
+  complete the claims of replay protection, which would refuse an event that must be handled again.
+
+Each instance of an agent has its own object.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from contextvars import Context, ContextVar
+from dataclasses import dataclass, field
+
+from ..agents._agent_and_node_views import AgentView
+from ..errors import NotConnected, StorageFailed
+from ..transports._interface import ConsumerSpec, Job
+from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamPosition, StreamReader
+
+SAVE_EVENTS, SAVE_BYTES = MAX_EVENTS // 4, MAX_BYTES // 4
+"""A save starts early when the unsaved events reach one of these limits."""
+CAREFUL_AFTER = 3
+"""After this many crashes in a row, a singleton stores each attempt and saves after each event. An event that kills its
+process then becomes a dead letter, and the events before it are not blamed."""
+STABLE_S = 10.0
+"""Seconds after which the earlier crashes of a singleton no longer count."""
+
+Settle = Callable[[bool], None]
+"""Settles an event. The argument says whether a checkpoint contains the event."""
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The part of a singleton's checkpoint that agentbus maintains.
+
+    Attributes:
+        crashes: the number of terms in a row that have started and not ended gracefully, including the current term.
+        positions: the position of each consumer, by name.
+    """
+
+    crashes: int = 0
+    positions: dict[str, StreamPosition] = field(default_factory=dict[str, StreamPosition])
+
+
+@dataclass(slots=True, eq=False)
+class _RunningHandler:
+    owner: UnsavedEvents
+    job: Job
+    saved: bool = False
+
+
+_HANDLER: ContextVar[_RunningHandler | None] = ContextVar("agentbus_durable_handler", default=None)
+
+
+class UnsavedEvents:
+    """Holds the acknowledgements of an agent's durable events until a checkpoint contains the events.
+
+    Args:
+        host: the agent.
+        save: saves a checkpoint inside `commit`.
+
+    Attributes:
+        due: whether a save is needed before the usual time.
+        closed: whether this instance of the agent will not save again.
+    """
+
+    def __init__(self, host: AgentView, save: Callable[[], Awaitable[None]]) -> None:
+        self._host = host
+        self.save = save
+        self._held: list[Settle] = []
+        self._bytes = self._largest = 0
+        self._must_write = False
+        self._lock = asyncio.Lock()
+        self._early: asyncio.Task[None] | None = None
+        self.due = self.closed = False
+
+    async def handle(self, job: Job, handler: Callable[[], Awaitable[object]]) -> bool:
+        """Run a durable handler, and return whether it has saved a checkpoint itself."""
+        running = _RunningHandler(self, job)
+        token = _HANDLER.set(running)
+        try:
+            await self._call(running, handler)
+        finally:
+            _HANDLER.reset(token)
+        return running.saved
+
+    async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
+        await handler()
+
+    def hold(self, job: Job, settle: Settle, *, saved: bool, capacity: int) -> None:
+        """Keep a handled event until the next save.
+
+        Args:
+            saved: the result of `handle`.
+            capacity: how many unacknowledged events the broker delivers.
+        """
+        if self.closed:
+            settle(False)
+            return
+        self._held.append(settle)
+        self._bytes, self._largest = self._bytes + len(job.body), max(self._largest, len(job.body))
+        # An event that leaves the state unchanged still needs a write, which shows that no newer copy has taken over.
+        self._must_write |= not saved
+        if saved or self._is_filling_up(capacity):
+            self._save_early()
+
+    def _is_filling_up(self, capacity: int) -> bool:
+        """The transport assumes that all events are as large as the largest recent event."""
+        return 2 * len(self._held) >= capacity or len(self._held) * self._largest >= SAVE_BYTES
+
+    def _save_early(self) -> None:
+        self.due = True
+        if self._early is None or self._early.done():
+            loop, name = self._host.port.bus.loop, f"{self._host.name}: save"
+            self._early = loop.create_task(self._save_while_due(), name=name, context=Context())
+
+    async def _save_while_due(self) -> None:
+        try:
+            with suppress(StorageFailed, NotConnected):  # The agent's timer tries again, and logs the error.
+                while self.due and not self.closed:
+                    self.due = False
+                    await self.save()
+        except Exception as error:
+            self._host.failed("save_when_due", error)
+
+    @asynccontextmanager
+    async def commit(self) -> AsyncGenerator[bool]:
+        """Surround a save, which must take its snapshot before it awaits anything.
+
+        Yields whether a write is needed even if the state is unchanged. If the block succeeds, the events that were
+        handled before it are acknowledged.
+        """
+        if (running := _HANDLER.get()) is not None and running.owner is self:
+            self._saving_in(running)
+        async with self._lock:
+            await self._between_handlers()
+            count, size, must_write = len(self._held), self._bytes, self._must_write
+            self.due = self._must_write = False
+            try:
+                yield must_write
+            except BaseException:
+                self.due, self._must_write = self.due or count > 0, self._must_write or must_write
+                raise
+            saved, self._held = self._held[:count], self._held[count:]
+            self._bytes -= size
+            self._largest = self._largest if self._held else 0
+            for settle in saved:
+                settle(True)
+
+    def _saving_in(self, running: _RunningHandler) -> None:
+        running.saved = True
+
+    async def _between_handlers(self) -> None:
+        """Wait until a snapshot may be taken."""
+
+    def progress(self) -> Progress | None:
+        """Return the progress to save with the state."""
+        return None
+
+    def close(self, *, crash: bool = False) -> None:
+        """Return the unsaved events to the stream, unless the process is to end as in a crash."""
+        self.closed = True
+        if self._early is not None and self._early is not asyncio.current_task():
+            self._early.cancel()
+        held, self._held = self._held, []
+        for settle in () if crash else held:
+            settle(False)
+
+
+class PositionedEvents(UnsavedEvents):
+    """The durable events of one term of a singleton.
+
+    Args:
+        loaded: the progress in the checkpoint that the term starts from.
+
+    Attributes:
+        torn: whether a durable handler was cancelled. The state may then contain half of an event, and is never saved.
+    """
+
+    def __init__(self, host: AgentView, save: Callable[[], Awaitable[None]], loaded: Progress) -> None:
+        super().__init__(host, save)
+        self._loaded = loaded
+        self._stable_s = host.port.bus.loop.time() + STABLE_S
+        self._readers: dict[str, StreamReader] = {}
+        self._running: set[_RunningHandler] = set()
+        self._pausing = False
+        self._changed = asyncio.Event()
+        self.torn = False
+
+    @property
+    def _earlier_crashes(self) -> int:
+        return self._loaded.crashes if self._host.port.bus.loop.time() < self._stable_s else 0
+
+    async def read(self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, exact: bool) -> StreamReader:
+        """Start to deliver a consumer's events. Raises the errors of `StreamReader.prepare`.
+
+        Args:
+            exact: whether every attempt counts, including an attempt whose process crashed.
+        """
+        crashes = 1 if exact else CAREFUL_AFTER  # The worker looks up and stores attempts from the second delivery on.
+        reader = StreamReader(self._host, spec, receiver, lambda: 2 if self._earlier_crashes >= crashes else 1)
+        await reader.prepare(self._loaded.positions.get(spec.name))
+        self._readers[spec.name] = reader
+        reader.begin()
+        return reader
+
+    async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
+        while self._pausing or len(self._held) >= MAX_EVENTS or self._bytes >= MAX_BYTES:
+            await self._changed.wait()
+        self._running.add(running)
+        try:
+            await handler()
+            if not running.saved and self._earlier_crashes >= CAREFUL_AFTER:
+                await self.save()
+        except asyncio.CancelledError:
+            self.torn |= not running.saved
+            raise
+        except Exception as error:
+            if not running.saved:
+                raise
+            self._host.failed("save_checkpoint", error)  # The position has moved, so a retry would count twice.
+        else:
+            self._finish(running)
+        finally:
+            self._running.discard(running)
+            if self._pausing:
+                self._notify()
+
+    def _finish(self, running: _RunningHandler) -> None:
+        for reader in self._readers.values():
+            reader.finish(running.job.sequence)
+
+    def _saving_in(self, running: _RunningHandler) -> None:
+        if running in self._running:  # Otherwise the caller is a task that has outlived the handler.
+            running.saved = True
+            self._running.remove(running)
+            self._finish(running)
+            self._notify()
+
+    def _is_filling_up(self, capacity: int) -> bool:
+        return len(self._held) >= SAVE_EVENTS or self._bytes >= SAVE_BYTES
+
+    async def _between_handlers(self) -> None:
+        self._pausing = True
+        try:
+            while self._running:
+                await self._changed.wait()
+        finally:
+            self._pausing = False
+            self._notify()
+        if self.torn:
+            raise StorageFailed("the checkpoint was not saved, because a durable handler was cancelled before its end")
+
+    @asynccontextmanager
+    async def commit(self) -> AsyncGenerator[bool]:
+        async with super().commit() as must_write:
+            yield must_write
+        self._notify()
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    def progress(self) -> Progress:
+        positions = self._loaded.positions | {name: reader.position for name, reader in self._readers.items()}
+        ending = not self._host.running and bool(self._readers) and all(one.stopped for one in self._readers.values())
+        return Progress(0 if ending else self._earlier_crashes + 1, positions)

@@ -1,0 +1,294 @@
+"""Each durable event changes the saved state of a singleton exactly once."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from agentbus import Agent, AgentBusError, Context, StreamLimits, Supervision, on
+from agentbus.errors import ConfigurationError
+from agentbus.runtime import _stream_reader
+from agentbus.storage import Bucket, Checkpoints
+from agentbus.testing import Simulation
+from tests.storage.fault_seeds import SEEDS
+
+from .till import Booked, Fare, PlainTill, Till, booked, logged, pay, state_of
+
+
+async def yield_briefly(till, fare, ctx):
+    await asyncio.sleep(ctx.rng.uniform(0, 0.02))
+
+
+class Witness(Agent):
+    """Records what the stream holds, because a publish that fails may still have been stored."""
+
+    def __init__(self, stored):
+        self.stored = stored
+
+    @on(Fare, durable="witness")
+    async def record(self, fare: Fare, ctx: Context) -> None:
+        self.stored[ctx.delivery.sequence] = fare.number
+
+
+async def keep_paying(node, count, pause_s):
+    for number in range(count):
+        with suppress(AgentBusError):
+            await node.publish(Fare(number=number), durable=True)
+        await asyncio.sleep(pause_s)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_events_count_once_and_in_order_through_random_faults(seed):
+    async def scenario(sim):
+        sim.link(delay_s=(0.0005, 0.003))
+        for name in "ab":
+            await sim.node(name, agents=[Till(yield_briefly, yield_briefly)])
+        stored = {}
+        rider = await sim.node("rider", agents=[Witness(stored)])
+        if seed % 2:
+            sim.storage_faults(late_write=0.01, undecided=0.01, stale_read=0.05, delay_s=(1.0, 20.0))
+        paying = asyncio.create_task(keep_paying(rider, 200, 0.5))
+        for _ in range(8):
+            await sim.sleep(sim.rng.uniform(1, 12))
+            name, fault = sim.rng.choice("ab"), sim.rng.choice(["crash", "stop", "freeze", "partition", "broker"])
+            if fault == "broker":
+                await sim.restart("broker")
+                continue
+            if fault in ("freeze", "partition"):
+                sim.freeze(name) if fault == "freeze" else sim.partition({name}, {"broker"})
+                await sim.sleep(sim.rng.uniform(1, 20))
+                sim.thaw(name) if fault == "freeze" else sim.heal()
+                continue
+            sim.crash(name) if fault == "crash" else await sim.stop(name)
+            await sim.sleep(sim.rng.uniform(0, 4))
+            while True:
+                with suppress(AgentBusError):
+                    await sim.restart(name)
+                    break
+        sim.storage_faults()
+        await paying
+        await sim.sleep(40)
+        assert list((await booked(rider)).numbers) == [stored[sequence] for sequence in sorted(stored)]
+        assert len(stored) > 150
+
+    Simulation(seed).run(scenario)
+
+
+def test_event_that_waits_for_a_retry_survives_a_crash_and_later_events_are_not_repeated():
+    async def refuse_on_a(till, fare, ctx):
+        if fare.number == 1 and ctx.node == "a":
+            raise OSError("the bank is down")
+
+    async def scenario(sim):
+        _, standby = [await sim.node(name, agents=[Till(refuse_on_a)]) for name in "ab"]
+        await pay(standby, range(4))
+        await sim.sleep(7)
+        sim.crash("a")
+        await sim.sleep(4)
+        assert list((await booked(standby)).numbers) == [0, 2, 3, 1]
+
+    Simulation().run(scenario)
+
+
+def test_handler_that_a_stop_cancels_leaves_no_half_event_in_the_checkpoint():
+    async def hang_on_a(till, fare, ctx):
+        await asyncio.sleep(60 if (fare.number, ctx.node) == (2, "a") else 0)
+
+    async def scenario(sim):
+        _, standby = [await sim.node(name, agents=[Till(after=hang_on_a)]) for name in "ab"]
+        await pay(standby, range(4))
+        await sim.sleep(12)
+        await sim.stop("a")
+        await sim.sleep(1)
+        assert list((await booked(standby)).numbers) == [0, 1, 2, 3]
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("then", ["crash", "raise"])
+def test_save_in_a_durable_handler_commits_its_event(then):
+    handled = []
+
+    async def scenario(sim):
+        async def save(till, fare, ctx):
+            handled.append(fare.number)
+            await asyncio.wait_for(till.save_checkpoint(ctx), 10)
+            if fare.number == 1 and then == "raise":
+                raise RuntimeError("after the save")
+            if fare.number == 1:
+                asyncio.get_running_loop().call_soon(sim.crash, ctx.node)
+                await asyncio.sleep(1)
+
+        _, standby = [await sim.node(name, agents=[Till(after=save)]) for name in "ab"]
+        await pay(standby, range(3))
+        await sim.sleep(10)
+        assert list((await booked(standby)).numbers) == handled == [0, 1, 2]
+
+    Simulation().run(scenario)
+
+
+def test_concurrent_handlers_can_all_save():
+    class Parallel(Till):
+        @on(Fare, durable="till", concurrency=8)
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            await asyncio.sleep(ctx.rng.random())
+            self.numbers.append(fare.number)
+            if fare.number % 2:
+                await self.save_checkpoint(ctx)
+            else:
+                await asyncio.sleep(ctx.rng.random())
+
+    async def scenario(sim):
+        _, standby = [await sim.node(name, agents={"till": Parallel()}) for name in "ab"]
+        await pay(standby, range(60))
+        await sim.sleep(4)
+        sim.crash("a")
+        await sim.sleep(30)
+        assert sorted((await booked(standby)).numbers) == list(range(60))
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("how", ["crash", "supervision"])
+def test_deadly_event_becomes_the_only_dead_letter(how):
+    class Supervised(Till):
+        supervision = Supervision(max_restarts=100, max_backoff_s=0.5)
+
+    async def scenario(sim):
+        crashed = []
+
+        def crash(name):
+            sim.crash(name)
+            crashed.append(name)
+
+        async def die(till, fare, ctx):
+            if fare.number == 20 and how == "supervision":
+                raise RuntimeError("deadly")
+            if fare.number == 20:
+                asyncio.get_running_loop().call_soon(crash, ctx.node)
+                await asyncio.sleep(1)
+
+        rider = await sim.node("rider")
+        for name in "ab":
+            await sim.node(name, agents={"till": Supervised(die)})
+        await pay(rider, range(40))
+        for _ in range(60):
+            await sim.sleep(1)
+            while crashed:
+                with suppress(AgentBusError):
+                    await sim.restart(crashed.pop())
+        assert sorted((await booked(rider)).numbers) == [number for number in range(40) if number != 20]
+        assert len(await rider.dead_letters.ls()) == 1
+
+    Simulation().run(scenario)
+
+
+def test_dead_letter_that_is_sent_back_counts_once():
+    broken = [True]
+
+    async def fail(till, fare, ctx):
+        if broken:
+            raise RuntimeError("broken")
+
+    async def scenario(sim):
+        _, standby = [await sim.node(name, agents=[Till(fail)]) for name in "ab"]
+        await pay(standby, [7])
+        await sim.sleep(30)
+        (letter,) = await standby.dead_letters.ls()
+        broken.clear()
+        await standby.dead_letters.retry(letter.number)
+        await sim.sleep(7)
+        sim.crash("a")
+        await sim.sleep(40)
+        assert list((await booked(standby)).numbers) == [7]
+
+    Simulation().run(scenario)
+
+
+def test_backlog_beyond_the_read_ahead_is_reported_and_handled_in_order(monkeypatch):
+    monkeypatch.setattr(_stream_reader, "MAX_EVENTS", 300)
+
+    async def slowly(till, fare, ctx):
+        await asyncio.sleep(0.01)
+
+    async def scenario(sim):
+        node = await sim.node("a")
+        await pay(node, range(1500))
+        await node.add(Till(slowly))
+        await sim.sleep(2.5)
+        statistics = node.agent_statistics("till")
+        known = statistics.durables["till"].waiting + statistics.queued + statistics.behaviors["book"].handled
+        assert 1400 <= known <= 1700
+        await sim.sleep(20)
+        assert list((await booked(node)).numbers) == list(range(1500))
+        assert node.agent_statistics("till").durables["till"].waiting == 0
+
+    Simulation().run(scenario)
+
+
+def test_new_singleton_continues_where_the_plain_agent_stopped():
+    async def slowly(till, fare, ctx):
+        await asyncio.sleep(0.1)
+
+    async def scenario(sim):
+        rider = await sim.node("rider")
+        await sim.node("old", agents={"till": PlainTill(slowly)})
+        await pay(rider, range(30))
+        await sim.sleep(1.05)
+        await sim.stop("old")
+        await pay(rider, range(30, 40))
+        await sim.node("new", agents=[Till()])
+        await sim.sleep(1)
+        assert list((await booked(rider)).numbers) == list(range(40))
+
+    Simulation().run(scenario)
+
+
+def test_new_singleton_is_refused_while_its_old_consumer_has_a_gap():
+    async def refuse(till, fare, ctx):
+        if fare.number == 1:
+            raise OSError("the bank is down")
+
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": PlainTill(refuse)}), range(3))
+        await sim.sleep(0.5)
+        await sim.stop("old")
+        with pytest.raises(ConfigurationError, match="1 of its events are still running or waiting for a retry"):
+            await sim.node("new", agents=[Till()])
+
+    Simulation().run(scenario)
+
+
+def test_program_that_edits_the_checkpoint_keeps_the_position():
+    async def scenario(sim):
+        rider = await sim.node("rider")
+        await sim.node("a", agents=[Till()])
+        await pay(rider, range(3))
+        await sim.sleep(1)
+        await sim.stop("a")
+        checkpoints = Checkpoints(await Bucket.open(rider.transport, "checkpoints", realm="default"))
+        await checkpoints.save("till", Booked(numbers=[99]).SerializeToString())
+        await pay(rider, [3])
+        await sim.restart("a")
+        await sim.sleep(1)
+        assert list((await booked(rider)).numbers) == [99, 3]
+
+    Simulation().run(scenario)
+
+
+def test_events_that_the_stream_dropped_before_they_were_read_are_reported():
+    async def scenario(sim):
+        limits = StreamLimits(max_messages=5)
+        rider = await sim.node("rider", durable=limits)
+        await sim.node("a", agents=[Till()], durable=limits)
+        await pay(rider, range(2), 0.1)
+        await sim.stop("a")
+        await pay(rider, range(2, 10))
+        node = await sim.restart("a")
+        await sim.sleep(1)
+        assert state_of(node) == "running"
+        assert list((await booked(rider)).numbers) == [0, 1, 5, 6, 7, 8, 9]
+        assert [entry["at_most"] for entry in sim.logs if "had not read" in entry["event"]] == [3]
+        assert logged(sim, "error") == []
+
+    Simulation().run(scenario)
