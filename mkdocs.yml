@@ -84,9 +84,11 @@ nav:
           - guides/smart-contracts.md
       - Fault tolerance:
           - guides/failures.md
+          - guides/singletons.md
+          - guides/healing.md
+          - guides/healing-rules.md
           - guides/membership.md
           - guides/detection.md
-          - guides/healing.md
           - guides/sharding.md
       - Security:
           - guides/identities.md

@@ -11,6 +11,7 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,31 @@ def test_the_bidding_program_of_the_readme_prints_what_the_readme_shows(tmp_path
     assert ("console", f"$ python bids.py\n{done.stdout}") in BLOCKS
 
 
+@pytest.mark.slow
+def test_the_healing_program_of_the_readme_continues_its_count_in_a_second_process(tmp_path):
+    [program] = [text for language, text in BLOCKS if language == "python" and "healing=True" in text]
+    assert len(program.splitlines()) < 30
+    (tmp_path / "counter.py").write_text(program)
+    environment = {**os.environ, "AGENTBUS_HOME": str(tmp_path / "home"), "AGENTBUS_URL": "embedded://"}
+    start = partial(subprocess.Popen, [sys.executable, "counter.py"], cwd=tmp_path, env=environment, text=True)
+    with start(stdout=subprocess.PIPE) as first:
+        try:
+            assert first.stdout.readline() == "1\n"
+            with start(stdout=subprocess.PIPE, stderr=subprocess.PIPE) as second:
+                try:
+                    assert any("node started" in line for line in second.stderr)
+                    first.kill()
+                    last = int(["1", *first.stdout][-1])
+                    assert int(second.stdout.readline()) in (
+                        last + 1,
+                        last + 2,
+                    )  # a count is saved before it is printed
+                finally:
+                    second.terminate()
+        finally:
+            first.kill()
+
+
 def test_the_readme_is_short():
-    assert len(README.splitlines()) < 170
+    assert len(README.splitlines()) < 200
     assert len(re.findall(r"^\| ", README.partition("## Documentation")[2], re.MULTILINE)) <= 1 + 10

@@ -19,6 +19,7 @@ from agentbus.storage import Bucket, Put
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
 from bench.site_network import HOST, PatientNode, SiteNetwork, Uplink, until
+from tests.singletons.till import Till, pay
 
 pytestmark = pytest.mark.slow
 
@@ -219,3 +220,13 @@ async def test_without_sites_the_site_is_empty_and_no_other_can_be_named():
         await Bucket.open(node.transport, "till", site=node.site)
         with pytest.raises(ConfigurationError, match="no JetStream domain"):
             await Bucket.open(node.transport, "till", site="north")
+
+
+async def test_checkpointed_singleton_refuses_a_candidate_at_another_site(network):
+    async with network.node("north", "first", agents=[Till()]) as first, network.node("hub", "office") as office:
+        await pay(office, [1])
+        async with network.node("north", "second", agents=[standby := Till()]):
+            with pytest.raises(ConfigurationError, match="are at the site 'north', but this node is at 'hub'"):
+                await office.add(Till())
+            await first.stop()
+            await until(lambda: standby.numbers == [1])
