@@ -311,7 +311,8 @@ class Context(Speaker):
             ConfigurationError: the node runs without healing, it has no reproducer for `kind`, several running agents
                 have the name, or the evidence is too large.
         """
-        await self._host.port.bus.shared(HealingHooks).accuse(self._host, agent, kind, evidence)
+        if not await self._host.port.bus.shared(HealingHooks).accuse(self.peers, agent, kind, evidence):
+            self.log.warning("an accusation is dropped, because the agent is not running", accused=str(agent))
 
     def hear_decisions(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
         """Subscribes `take` to the bidding decisions of this node's agents, and returns a function that unsubscribes.

@@ -6,8 +6,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 from ..errors import ConfigurationError
 from ..messaging._bus import Bus
-from ..peers import PeerId
-from ._agent_and_node_views import AgentView
+from ..peers import PeerId, PeerView
 
 Accuse = Callable[[str, PeerId, str, str], Awaitable[None]]
 """Takes the kind of fault, the accused agent, the agent's node and the evidence."""
@@ -31,8 +30,8 @@ class HealingHooks:
         """Set the function that takes accusations of these kinds, or remove it."""
         self._accuse, self._kinds, self._evidence_bytes = accuse, kinds, evidence_bytes
 
-    async def accuse(self, host: AgentView, agent: object, kind: str, evidence: object) -> None:
-        """See `Context.accuse`."""
+    async def accuse(self, peers: PeerView, agent: object, kind: str, evidence: object) -> bool:
+        """Accuse an agent as `Context.accuse` describes, and return whether the agent is running."""
         if self._accuse is None:
             raise ConfigurationError("accuse: this node does not run fault detection. Start it with healing=True.")
         if kind not in self._kinds:
@@ -47,7 +46,7 @@ class HealingHooks:
             )
         if not isinstance(agent, str | PeerId):
             raise ConfigurationError(f"accuse: a {type(agent).__name__} is not an agent. Pass a name or a PeerId.")
-        found = [peer for peer in host.peers.alive() if agent in (peer.id, peer.id.name)]
+        found = [peer for peer in peers.alive() if agent in (peer.id, peer.id.name)]
         if len(found) > 1:
             raise ConfigurationError(
                 f"accuse: {len(found)} running agents have the name {agent!r}. Pass a PeerId, such as "
@@ -55,5 +54,4 @@ class HealingHooks:
             )
         if found:
             await self._accuse(kind, found[0].id, found[0].node, evidence)
-        else:
-            host.log.warning("an accusation is dropped, because the agent is not running", accused=str(agent))
+        return bool(found)

@@ -18,7 +18,7 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from math import inf
 
-from ..agents._agent_and_node_views import AgentView
+from .. import _upward as upward
 from ..errors import AgentBusError, ConfigurationError
 from ..observability._counters import Backlog
 from ..transports._interface import ConsumerSpec, Consumption, Inspecting, Job, StoredMessage, Transport
@@ -86,10 +86,15 @@ class StreamReader:
     """
 
     def __init__(
-        self, host: AgentView, spec: ConsumerSpec, receiver: Callable[[Job], None], first_attempt: Callable[[], int]
+        self,
+        transport: Transport,
+        log: upward.FilteringBoundLogger,
+        spec: ConsumerSpec,
+        receiver: Callable[[Job], None],
+        first_attempt: Callable[[], int],
     ) -> None:
-        self._log = host.log.bind(consumer=spec.name)
-        self._transport, self._loop = host.port.bus.transport, host.port.bus.loop
+        self._log = log.bind(consumer=spec.name)
+        self._transport, self._loop = transport, asyncio.get_running_loop()
         self._spec, self._receiver, self._first_attempt = spec, receiver, first_attempt
         self.report: Callable[[Backlog], None] = lambda _: None
         self._last = self._read = (0, 0.0)  # the sequence number and time of the last delivered and the last read event

@@ -17,9 +17,11 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass, field
+from typing import Protocol
 
-from ..agents._agent_and_node_views import AgentView
+from .. import _upward as upward
 from ..errors import NotConnected, StorageFailed
+from ..messaging._sending_port import Port
 from ..transports._interface import ConsumerSpec, Job
 from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamPosition, StreamReader
 
@@ -33,6 +35,19 @@ STABLE_S = 10.0
 
 Settle = Callable[[bool], None]
 """Settles an event. The argument says whether a checkpoint contains the event."""
+
+
+class _Host(Protocol):
+    """The part of `AgentView` that this module needs."""
+
+    name: str
+    port: Port
+
+    @property
+    def running(self) -> bool: ...
+    @property
+    def log(self) -> upward.FilteringBoundLogger: ...
+    def failed(self, behavior: str, error: Exception) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +85,7 @@ class UnsavedEvents:
         closed: whether this instance of the agent will not save again.
     """
 
-    def __init__(self, host: AgentView, save: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, host: _Host, save: Callable[[], Awaitable[None]]) -> None:
         self._host = host
         self.save = save
         self._held: list[Settle] = []
@@ -183,7 +198,7 @@ class PositionedEvents(UnsavedEvents):
         torn: whether a durable handler was cancelled. The state may then contain half of an event, and is never saved.
     """
 
-    def __init__(self, host: AgentView, save: Callable[[], Awaitable[None]], loaded: Progress) -> None:
+    def __init__(self, host: _Host, save: Callable[[], Awaitable[None]], loaded: Progress) -> None:
         super().__init__(host, save)
         self._loaded = loaded
         self._stable_s = host.port.bus.loop.time() + STABLE_S
@@ -204,7 +219,8 @@ class PositionedEvents(UnsavedEvents):
             exact: whether every attempt counts, including an attempt whose process crashed.
         """
         crashes = 1 if exact else CAREFUL_AFTER  # The worker looks up and stores attempts from the second delivery on.
-        reader = StreamReader(self._host, spec, receiver, lambda: 2 if self._earlier_crashes >= crashes else 1)
+        transport, log = self._host.port.bus.transport, self._host.log
+        reader = StreamReader(transport, log, spec, receiver, lambda: 2 if self._earlier_crashes >= crashes else 1)
         await reader.prepare(self._loaded.positions.get(spec.name))
         self._readers[spec.name] = reader
         reader.begin()
