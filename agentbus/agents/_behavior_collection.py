@@ -1,6 +1,7 @@
 """Collects the behaviors of an agent class from the marks that decorators leave on its methods. No I/O.
 
 `specs_of` includes inherited behaviors. A method that is overridden without a decorator stops being a behavior.
+`undecorated_overrides` finds such methods, so that the node can warn about them.
 """
 
 from __future__ import annotations
@@ -177,6 +178,22 @@ def specs_of(cls: type) -> Behaviors:
         lifespans=tuple(spec for spec in found if isinstance(spec, LifespanSpec)),
         needs=tuple(sorted({spec.approval for spec in rpcs if spec.approval} | _needs_in(members))),
     )
+
+
+def undecorated_overrides(cls: type) -> Iterator[str]:
+    """Yields the qualified name of each method that replaces an inherited behavior, but is not a behavior itself.
+
+    A class removes a behavior on purpose by setting its name to None.
+    """
+    for name in _names(cls):
+        owners = [base for base in cls.__mro__ if name in vars(base)]
+        for member in (vars(owner)[name] for owner in owners):
+            if _is_behavior(member):
+                if member is not vars(owners[0])[name]:
+                    yield f"{owners[0].__qualname__}.{name}"
+                break
+            if not inspect.isfunction(member):
+                break
 
 
 def _needs_in(members: list[Any]) -> set[str]:

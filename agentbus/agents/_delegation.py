@@ -87,7 +87,8 @@ class DelegationMixin(Sender):
             patience_s: how long the buyer waits for a message from the winner before it also gives the job to the next
                 best bidder. Each message from the winner restarts this wait. The default is half of the time that
                 remains until the deadline. If both agents are working on the job, the first result counts, and the
-                slower agent's work is cancelled.
+                slower agent's work is cancelled. With `math.inf`, a winner may work until the deadline, and is replaced
+                only if it fails or its node sends no heartbeat for 3 s.
             budget: as for `publish`.
 
         Raises:
@@ -140,7 +141,8 @@ class DelegationMixin(Sender):
         if spoken is not None and rule.winners != 1:
             raise ConfigurationError(f"stream: award={rule!r} has {rule.winners} winners, but a stream needs one.")
         check_team(team)
-        for name, seconds in (("bid_window_s", bid_window_s), ("patience_s", patience_s)):
+        limited_s = None if is_number(patience_s) and patience_s == inf else patience_s
+        for name, seconds in (("bid_window_s", bid_window_s), ("patience_s", limited_s)):
             if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
                 raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
             check_duration(name, seconds or 0.0)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from google.protobuf.message import Message
 
 from ..errors import AgentBusError
+from ..peers import PeerId
 
 if TYPE_CHECKING:
     from ._contract_net import Terms
@@ -87,6 +88,8 @@ class Winner(Generic[R]):
         payment: The amount due to the winner. It depends on the price, the winner's weight (see `hybrid`), and what the
             winner saved by subcontracting.
         result: The result of the job.
+        peer: The name and epoch of the agent that won the job. It identifies the winner even if several nodes host
+            agents with that name, so you can pass it to `Context.accuse`. It is ignored when winners are compared.
     """
 
     agent: str
@@ -95,6 +98,7 @@ class Winner(Generic[R]):
     price: float
     payment: float
     result: R
+    peer: PeerId = field(default=PeerId("", 0), compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +110,7 @@ class Deal(Generic[R]):
         winners: The agents that did the job, best bid first. There is only one winner, unless the award rule is
             `lowest_bids`.
         bidders: The number of agents that replied when the job was offered, with either a bid or a refusal.
+            Agents with the same name on different nodes are counted separately.
         refusals: For each agent that made no valid bid, the reason why. The keys are agent names.
         failures: The error of each winner that failed before the job was done. The keys are agent names.
     """

@@ -2,6 +2,9 @@
 
 Messages are handled directly in the transport's callback, so each step of the protocol takes one loop iteration. The
 award directly follows the last bid, and the rejections directly follow the result.
+
+A bidder is identified by its key (see `_weighted_negotiation`). Its award, its cancellation and the checks whether it
+is alive go to the inbox of its node. Bidders of earlier releases do not name their node, and are addressed by name.
 """
 
 from __future__ import annotations
@@ -12,18 +15,31 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, cast
 
 from google.protobuf.message import DecodeError, Message
 
-from .._subjects import check_name
-from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
+from .._subjects import check_length, check_name
+from ..errors import AgentBusError, Busy, InvalidBid, Refused, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
+from ..messaging._heartbeat_monitor import SILENCE_S
 from ..messaging._pending_calls import RequestCall, parse_reply
-from ..messaging._port_requests import TIMED
+from ..messaging._port_base import with_room
+from ..messaging._port_requests import TIMED, RequestRoute
+from ..messaging._quarantine import is_quarantined, quarantine_error
 from ..messaging._reply_stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
 from ..messaging._sending_port import Port
-from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name, serialize
+from ..messaging._serialization import (
+    FAILURE_TYPE,
+    LARGE_TYPE,
+    NO_CAUSE,
+    Cause,
+    RequestOptions,
+    as_error,
+    full_name,
+    serialize,
+)
+from ..peers import PeerId
 from ._awarded_jobs import Deal, Winner
 from ._codec import (
     CANCELLATION,
@@ -47,7 +63,6 @@ from ._contract_net import (
     Fell,
     Heard,
     Lost,
-    Negotiation,
     Nobody,
     Performed,
     Proposed,
@@ -59,6 +74,7 @@ from ._contract_net import (
 )
 from ._decision_history import JobKey, job_id
 from ._job_records import LOOK_S, WINDOW_S, JobRecords, KnownBidders
+from ._weighted_negotiation import QUARANTINED, WeightedNegotiation, key_of, name_of, peer_of
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -70,9 +86,18 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound=Message)
 
 _AWARDED = ("to", "bid", "price", "within_s")
+_SET_ASIDE = ("bidder", "on", "reason")
 _DONE = ("type", "value", "winner", "by", "price", "payment")
 _NOT_DONE = ("type", "value", "refused", "failed", "reason")
 """The names of the facts that are recorded for each kind of decision."""
+
+
+class _SentAward(NamedTuple):
+    """An award that was sent. `inbox` is empty if the winner is addressed by name."""
+
+    call: RequestCall
+    inbox: str
+    sent_s: float
 
 
 class Delegation(RequestCall, Generic[R]):
@@ -88,25 +113,30 @@ class Delegation(RequestCall, Generic[R]):
         terms: The terms of the call.
         peers: The view of live agents.
         log: Receives each decision at debug level.
-        window_s, deadline_s, patience_s: See `Negotiation`.
+        window_s, deadline_s, patience_s: See `Negotiation`. If `patience_s` is infinite, a winner is replaced only if
+            it fails, or sends no heartbeat for `SILENCE_S`.
         cause: The length and the last message of the chain that caused the job.
         spoken: For a streaming result, the timeout between chunks and the total timeout. Otherwise None.
     """
 
     __slots__ = (
         "_audience",
+        "_awards",
         "_bucket",
         "_busy",
         "_cause",
+        "_checked_s",
         "_closed",
         "_ended",
+        "_epochs",
         "_expected",
-        "_hears",
         "_job",
         "_lives",
         "_log",
         "_machine",
         "_name",
+        "_nodes",
+        "_patient",
         "_peers",
         "_port",
         "_rejected",
@@ -155,17 +185,21 @@ class Delegation(RequestCall, Generic[R]):
         self._peers = peers
         self._audience = _audience(port, self._name, peers, now)
         self._lives = self._audience.lives
-        self._expected = self._audience.expected() - {port.source}
-        self._machine = Negotiation(
+        self._expected = self._awaited()
+        self._patient = patience_s == inf
+        self._checked_s = now
+        self._machine = WeightedNegotiation(
             rule,
             value=terms.value,
             expected=self._expected,
             now=now,
             window_s=window_s,
             deadline_s=deadline_s,
-            patience_s=patience_s,
+            patience_s=SILENCE_S if self._patient else patience_s,
         )
-        self._hears: list[RequestCall] = [self]
+        self._nodes: dict[str, str] = {}
+        self._awards: dict[str, _SentAward] = {}
+        self._epochs: dict[str, int] = {}  # the epoch from which each result came
         self._results: dict[str, R] = {}
         self._spoken = spoken
         self._speakers: dict[str, StreamingCall] = {}
@@ -177,6 +211,34 @@ class Delegation(RequestCall, Generic[R]):
         self._bucket: Bucket | None = None
         self._when_s: float | None = None
 
+    def _awaited(self) -> frozenset[str]:
+        """Return the bidders that bidding waits for."""
+        bus, known = self._port.bus, self._audience.expected()
+        # The buyer's copies bid only for a job that it subcontracts.
+        own = key_of(self.buyer, bus.epoch) if self._terms.again else f"{self.buyer}@"
+        silent = [key for key in known if key.startswith(own)]
+        if bus.standings is not None:
+            silent += filter(self._is_quarantined, known)
+        return known.difference(silent) if silent else known
+
+    def _is_quarantined(self, bidder: str) -> bool:
+        standings = self._port.bus.standings
+        return standings is not None and is_quarantined(standings, peer_of(bidder))
+
+    def _competes(self, bidder: str) -> bool | None:
+        """See `WeightedNegotiation.competes`."""
+        bus = self._port.bus
+        weight = 1.0 if bus.standings is None else bus.standings.weight(peer_of(bidder))
+        if weight >= 1:
+            return True
+        if self._is_quarantined(bidder):
+            self._note_set_aside("discarded", bidder, QUARANTINED)
+            return None
+        if bus.shared(JobRecords).rng.random() < weight:
+            return True
+        self._note_set_aside("ranked last", bidder, f"its standing lets it compete for {weight:.0%} of the jobs")
+        return False
+
     async def run(self, *, closed: Callable[[], None] | None = None) -> Deal[R]:
         """Delegate the job, and return the deal. Raises the errors that `negotiate` documents.
 
@@ -186,6 +248,8 @@ class Delegation(RequestCall, Generic[R]):
         self._closed = closed
         port, machine = self._port, self._machine
         hops, cause = self._cause
+        if port.bus.standings is not None:
+            machine.competes = self._competes
         try:
             message = call(serialize(self._job), self._terms, self._reply_name)
             route = port.route_of_calls(self._job, message, Award, hops)
@@ -201,27 +265,30 @@ class Delegation(RequestCall, Generic[R]):
                 self.happened(Withdrawn())
             self._tick_at(None)
             self._let_go()
-            self._hears.clear()  # breaks the reference cycle to self, so no garbage collection is needed
+            self._awards.clear()  # breaks the reference cycles to self, so no garbage collection is needed
+            machine.competes = None
         if ended.error is not None:
             why = self._port.bus.subjects.command(f"why {job_id(self.key)}")
             ended.error.add_note(f"to see why: {why}")
             raise ended.error
+        refusals, failures = machine.named()
         return Deal(
             job=job_id(self.key),
             winners=winners,
             bidders=len(machine.answered),
-            refusals=machine.refusals,
-            failures=machine.failures,
+            refusals=refusals,
+            failures=failures,
         )
 
     def _let_go(self) -> None:
         """Stop waiting for replies, except for the chunks of a winner that has started to stream its result."""
         bus = self._port.bus
         speaks = {self._speakers.get(name) for name in self._machine.done}
-        for heard in self._hears:
+        bus.calls.remove(self)
+        for heard, _, _ in self._awards.values():
             if isinstance(heard, StreamingCall) and heard in speaks:
                 continue
-            if heard is not self and not heard.over:
+            if not heard.over:
                 bus.lookout.leave(heard)
             if isinstance(heard, StreamingCall):
                 heard.end()
@@ -235,19 +302,21 @@ class Delegation(RequestCall, Generic[R]):
         return self._port.source
 
     def spoken_by(self, winner: str) -> StreamingCall:
-        """Return the call that receives a winner's streaming result."""
-        return self._speakers[winner]
+        """Return the call that receives the streaming result of the winner with this name."""
+        return next(self._speakers[key] for key in self._machine.done if name_of(key) == winner)
 
     def _winner(self, ranked: Ranked) -> Winner[R]:
-        name = ranked.bid.bidder
-        by, payment = self._subcontracts.get(name, (name, ranked.payment))
+        key = ranked.bid.bidder
+        name = name_of(key)
+        by, payment = self._subcontracts.get(key, (name, ranked.payment))
         return Winner(
             agent=name,
             by=by,
             bid=ranked.bid.bid,
             price=ranked.price,
             payment=min(payment, ranked.payment),
-            result=self._results[name],
+            result=self._results[key],
+            peer=PeerId(name, self._epochs[key]),
         )
 
     @property
@@ -259,17 +328,20 @@ class Delegation(RequestCall, Generic[R]):
         port = self._port
         port.bus.shared(JobRecords).decisions.note(self._log, self.key, port.source, what, names, values)
 
+    def _note_set_aside(self, what: str, bidder: str, reason: str) -> None:
+        self._note(what, _SET_ASIDE, (name_of(bidder), self._nodes.get(bidder) or None, reason))
+
     def _note_end(self, ended: Ended, winners: tuple[Winner[R], ...]) -> None:
         machine, name, value = self._machine, self._name, self._terms.value
         for bidder, why in machine.failures.items():
-            self._rate(bidder, why)
+            self._rate(name_of(bidder), why)
         if ended.error is not None:
             self._note_failed(ended.error)
             return
-        for winner in winners:
+        for ranked, winner in zip(ended.winners, winners, strict=True):
             by = winner.by if winner.by != winner.agent else None
             facts = (name, value, winner.agent, by, winner.price, winner.payment)
-            speaker = self._speakers.get(winner.agent)
+            speaker = self._speakers.get(ranked.bid.bidder)
             if speaker is None:
                 self._rate(winner.agent, None)
                 self._note("done", _DONE, facts)
@@ -323,28 +395,44 @@ class Delegation(RequestCall, Generic[R]):
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         """Handle a bid or a refusal."""
-        if source not in self._audience.known:
+        bus = self._port.bus
+        key = key_of(source, bus.calls.sender_epoch)
+        if key not in self._audience.known:
             try:
                 check_name(source, "agent")
             except SubjectError:
                 return
-            self._audience.heard(source)
-        if kind == PROPOSAL:
+            self._audience.heard(key)
+        if bus.standings is not None and self._is_quarantined(key):
+            self._note_set_aside("discarded", key, QUARANTINED)
+            self.happened(Declined(key, Refused(QUARANTINED)))
+        elif kind == PROPOSAL:
             try:
-                bid = bid_of(source, payload)
+                bid, node = bid_of(key, payload)
             except DecodeError as error:
-                self.happened(Declined(source, SchemaMismatch(f"the bid can't be read: {error}")))
+                self.happened(Declined(key, SchemaMismatch(f"the bid can't be read: {error}")))
             else:
+                self._nodes.setdefault(key, node)
                 self.happened(Proposed(bid))
         elif kind == FAILURE_TYPE:
-            self.happened(Declined(source, as_error(payload)))
+            self.happened(Declined(key, as_error(payload)))
         else:
-            self.happened(Declined(source, SchemaMismatch(f"the bid can't be read: a {kind} is not a bid")))
+            self.happened(Declined(key, SchemaMismatch(f"the bid can't be read: a {kind} is not a bid")))
+
+    def replied(self, bidder: str, *, arriving: bool) -> None:
+        """Record which copy has sent the reply that is being handled. An award to a name may reach any copy."""
+        if bidder not in self._awards:  # the job has ended
+            return
+        if not arriving:
+            self._epochs[bidder] = self._port.bus.calls.sender_epoch
+        else:  # a large reply was fetched after its frame had been handled
+            responders = self._awards[bidder].call.responders or {}
+            self._epochs[bidder] = next((epoch for _, epoch in responders), peer_of(bidder).epoch)
 
     def performed(self, bidder: str, kind: str, payload: bytes) -> None:
         """Handle a winner's reply."""
         if kind == FAILURE_TYPE:
-            self.happened(Fell(bidder, as_error(payload)))
+            self.failed(bidder, as_error(payload))
             return
         try:
             if kind == SUBCONTRACTED:
@@ -355,13 +443,19 @@ class Delegation(RequestCall, Generic[R]):
         else:
             self.happened(Performed(bidder))
 
+    def failed(self, bidder: str, error: AgentBusError) -> None:
+        """Handle the failure of a winner."""
+        if bidder in self._machine.doing and self._is_quarantined(bidder):
+            self._note_set_aside("discarded", bidder, "it was quarantined before it finished the job")
+        self.happened(Fell(bidder, error))
+
     def spoke(self, bidder: str, kind: str | None, said: bytes | AgentBusError | None) -> None:
         """Handle the first chunk of a winner's streaming result, or the end of the stream if `kind` is None.
 
         After the first chunk, the winner cannot be replaced.
         """
         if isinstance(said, AgentBusError):
-            self.happened(Fell(bidder, said))
+            self.failed(bidder, said)
             return
         if kind == LARGE_TYPE and (arrivals := self._port.bus.arrivals) is not None:
             arrivals.resolve(said or b"", partial(self.spoke, bidder))
@@ -391,7 +485,7 @@ class Delegation(RequestCall, Generic[R]):
             by = check_name(told.by, "agent")
         except (DecodeError, SubjectError) as error:
             raise SchemaMismatch(f"not a {SUBCONTRACTED}: {error}") from None
-        if wrong := invalid("the payment to", told.payment, None, bidder):
+        if wrong := invalid("the payment to", told.payment, None, name_of(bidder)):
             raise wrong
         self._subcontracts[bidder] = by, told.payment
         return told.type, told.result
@@ -400,19 +494,41 @@ class Delegation(RequestCall, Generic[R]):
         """Handle a deadline of the state machine, and check whether the winners are alive."""
         self._bucket = self._when_s = None
         if self._machine.doing:
-            lives = _audience(self._port, self._name, self._peers, self._port.bus.loop.time()).lives
-            for name in sorted(self._machine.doing & self._lives.keys()):
-                if lives.get(name) != self._lives[name]:
-                    self.happened(Lost(name))
+            now = self._time()
+            lives = _audience(self._port, self._name, self._peers, now).lives
+            for bidder in tuple(self._machine.doing):
+                if bidder in self._lives and bidder not in lives:
+                    self.happened(Lost(bidder))
+                elif bidder in self._machine.doing:
+                    self._check(bidder, now)
+            self._checked_s = now
         self.happened(Tick())
         self._tick_at(self._next())
+
+    def _check(self, bidder: str, now: float) -> None:
+        """Check the standing and the heartbeats of a winner that is working."""
+        bus = self._port.bus
+        heard, inbox, sent_s = self._awards[bidder]
+        if self._is_quarantined(bidder):
+            self._cancel(bidder)
+            heard.fail(quarantine_error(name_of(bidder)))
+            return
+        if self._patient:
+            blind = not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S
+            beats = any(each.heard_s >= self._checked_s for each in (heard.responders or {}).values())
+            if blind or beats or heard.arriving:  # silence does not count while this node is disconnected or blocked
+                self.heard(bidder)
+        if inbox and heard.responders is None and not heard.arriving and now - sent_s >= SILENCE_S:
+            # The winner has sent no heartbeat yet. Monitor its node, because a ping to its name may reach another copy.
+            peer = peer_of(bidder)
+            bus.lookout.meet(heard, peer.name, peer.epoch, inbox, sent_s)
 
     def _next(self) -> float | None:
         """Return the time of the next wake-up."""
         when_s = self._machine.next_deadline()
-        if when_s is None or not self._lives or self._lives.keys().isdisjoint(self._machine.doing):
+        if when_s is None or not self._machine.doing:
             return when_s
-        return min(when_s, self._port.bus.loop.time() + LOOK_S)
+        return min(when_s, self._time() + LOOK_S)
 
     # -- outgoing messages -----------------------------------------------------------------------------------------
 
@@ -423,7 +539,7 @@ class Delegation(RequestCall, Generic[R]):
             case Reject():
                 self._rejected = effect
             case Cancel(bidder):
-                self._tell(self._port.bus.subjects.agent(bidder, CANCELLATION), Cancellation(call=self.sequence))
+                self._cancel(bidder)
             case Ended():
                 if not self._ended.done():
                     self._ended.set_result(effect)
@@ -434,30 +550,69 @@ class Delegation(RequestCall, Generic[R]):
 
     def _award(self, effect: Accept) -> None:
         port = self._port
-        hops, cause = self._cause
+        _, cause = self._cause
         called, before = job_id(self.key), cause if isinstance(cause, Cause) else NO_CAUSE
         cause = Cause(called, before.first or called, before.budget, before.trace)
         bid = effect.ranked.bid
-        bidder = bid.bidder
-        self._note("awarded", _AWARDED, (bidder, bid.bid, effect.ranked.price, round(effect.timeout_s, 3)))
-        message = award(self.sequence, effect.ranked)
-        what, timeout_s, asking = f"{self._name} to {bidder!r}", effect.timeout_s, TIMED
+        bidder, name = bid.bidder, name_of(bid.bidder)
+        try:
+            inbox = self._inbox_of(bidder)
+        except AgentBusError as error:
+            self.failed(bidder, error)
+            return
+        self._note("awarded", _AWARDED, (name, bid.bid, effect.ranked.price, round(effect.timeout_s, 3)))
+        message = award(self.sequence, effect.ranked, name, patient=self._patient)
+        what, timeout_s, asking = f"{self._name} to {name!r}", effect.timeout_s, TIMED
         port.bus.shared(JobRecords).begin(bidder, self)
         if self._spoken is None:
             heard: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
             reading = _StreamedResult(self, bidder)
-            heard = StreamingCall(port, reading, what, of=bidder, idle_s=idle_s, timeout_s=timeout_s)
+            heard = StreamingCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
             self._speakers[bidder] = heard
             asking = IN_TIME if timeout_s < inf else IN_PARTS
         heard.port = port
-        self._hears.append(heard)
+        self._awards[bidder] = _SentAward(heard, inbox, self._time())
         try:
-            route = port.route_to(message, self._reply, bidder, hops, asking)
-            port.ask(route, message, heard, timeout_s, cause)
+            port.ask(self._route(message, name, inbox, asking), message, heard, timeout_s, cause)
         except AgentBusError as error:
             self.happened(Fell(bidder, error))
+
+    def _route(self, message: Award, name: str, inbox: str, asking: RequestOptions) -> RequestRoute[Message]:
+        """Return the cached route of the awards to a bidder."""
+        port, hops = self._port, self._cause[0]
+        reply = cast("type[Message]", self._reply)
+        if not inbox:
+            return port.route_to(message, reply, name, hops, asking)
+        key = (Award, reply, f"{name} {inbox}", hops, asking)
+        route = port.routes.get(key)
+        if route is None:
+            port.routes = with_room(port.routes)
+            route = port.route(inbox, message, reply, hops, alone=False, to=name, asking=asking)
+            port.routes[key] = route
+        return route
+
+    def _inbox_of(self, bidder: str) -> str:
+        """Return the inbox for a bidder's award, or an empty string if the bid names no node.
+
+        Raises an `AgentBusError` if the node's name is invalid, or the bidder was quarantined after bidding closed.
+        """
+        if self._is_quarantined(bidder):
+            raise Refused(QUARANTINED)
+        node = self._nodes[bidder]
+        return node and check_length(self._port.bus.lookout.where(node, peer_of(bidder).epoch))
+
+    def _cancel(self, bidder: str) -> None:
+        name, sent = name_of(bidder), self._awards.get(bidder)
+        if sent is None:
+            return
+        message = Cancellation(call=self.sequence, agent=name)
+        if sent.inbox:
+            self._tell(sent.inbox, message)
+        elif not any(name_of(other) == name for other in self._awards if other != bidder):
+            # Otherwise the message could reach the wrong copy, and `_let_go` cancels the handler instead.
+            self._tell(self._port.bus.subjects.agent(name, CANCELLATION), message)
 
     def _tell(self, subject: str, message: Message) -> None:
         hops, cause = self._cause
@@ -483,17 +638,18 @@ class _AwardCall(RequestCall):
         self, delegation: Delegation[Any], future: asyncio.Future[Any], bidder: str, what: str, timeout_s: float
     ) -> None:
         super().__init__(future, what, timeout_s)
-        self.of = bidder
+        self.of = name_of(bidder)
         self._delegation = delegation
         self._bidder = bidder
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         self.over = True
+        self._delegation.replied(self._bidder, arriving=self.arriving)
         self._delegation.performed(self._bidder, kind, payload)
 
     def fail(self, error: AgentBusError) -> None:
         self.over = True
-        self._delegation.happened(Fell(self._bidder, error))
+        self._delegation.failed(self._bidder, error)
 
 
 class _StreamedResult(ChunkQueue):
@@ -517,6 +673,7 @@ class _StreamedResult(ChunkQueue):
             self.error = item[2]
         delegation, self._delegation = self._delegation, None
         if delegation is not None:
+            delegation.replied(self._bidder, arriving=False)
             delegation.spoke(self._bidder, item[1], item[2])
 
 
@@ -531,5 +688,5 @@ def _audience(port: Port, name: str, peers: PeerView, now: float) -> KnownBidder
             audience.looked_s = now
         else:
             audience.seen = alive
-            audience.look({peer.id.name: peer.id.epoch for peer in alive if name in peer.answers}, now)
+            audience.look(frozenset(key_of(peer.id.name, peer.id.epoch) for peer in alive if name in peer.answers), now)
     return audience

@@ -2,6 +2,7 @@
 
 * Calls for proposals have their own subject, ``{realm}.call.{type}``, so the broker can report that no agent bids.
 * The job is sent once, in the call. Bidders keep it, and the award refers to the call by its number.
+* A bid names the bidder's node. The award goes to that node's inbox, because several nodes may host the bidder's name.
 * A single rejection on ``{realm}.closed.{type}`` reaches all losing bidders. It is sent when the job is done, because
   until then a bidder may have to replace the winner.
 * A refusal is a `Failure`, as for every other request.
@@ -56,13 +57,15 @@ SUBCONTRACTED: str = full_name(Subcontracted)
 class DecodedCall(NamedTuple):
     """A decoded call for proposals.
 
-    `result` is the name of the result type, and `broken` is the parse error, if any.
+    `result` is the name of the result type, and `broken` is the parse error, if any. `copies` is whether agents on
+    other nodes that have the buyer's name may bid.
     """
 
     job: bytes
     terms: Terms
     result: str = ""
     broken: str = ""
+    copies: bool = False
 
 
 class ClosedCall(NamedTuple):
@@ -83,7 +86,7 @@ def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
     if second_price:
         message.second_price = True
     if again:
-        message.again = True
+        message.again = message.copies = True
     return message
 
 
@@ -96,7 +99,8 @@ def call_of(payload: bytes) -> DecodedCall:
     except (DecodeError, SubjectError) as error:
         return DecodedCall(b"", Terms(), broken=str(error))
     value = message.value if message.HasField("value") else None
-    return DecodedCall(message.job, Terms(value, message.team, message.second_price, message.again), message.result)
+    terms = Terms(value, message.team, message.second_price, message.again)
+    return DecodedCall(message.job, terms, message.result, "", message.copies)
 
 
 def rejection_of(payload: bytes) -> ClosedCall:
@@ -109,23 +113,24 @@ def rejection_of(payload: bytes) -> ClosedCall:
     return ClosedCall(message.call, message.price if told else None)
 
 
-def bid_of(bidder: str, payload: bytes) -> Bid:
-    """Decode a bid. Raises `google.protobuf.message.DecodeError`."""
+def bid_of(bidder: str, payload: bytes) -> tuple[Bid, str]:
+    """Decode a bid and the bidder's node, which earlier releases leave empty. Raises `DecodeError`."""
     message = Proposal.FromString(payload)
-    return Bid(bidder, message.bid, message.weight)
+    return Bid(bidder, message.bid, message.weight), message.node
 
 
-def proposal(bid: float, weight: float) -> Proposal:
+def proposal(bid: float, weight: float, node: str = "") -> Proposal:
     """Encode a bid."""
     message = Proposal()
     message.bid = bid
     message.weight = weight
+    message.node = node
     return message
 
 
-def award(number: int, ranked: Ranked) -> Award:
+def award(number: int, ranked: Ranked, agent: str = "", *, patient: bool = False) -> Award:
     """Encode the award for the winner of call `number`."""
-    return Award(call=number, price=ranked.price, payment=ranked.payment)
+    return Award(call=number, price=ranked.price, payment=ranked.payment, agent=agent, patient=patient)
 
 
 def rejection(number: int, price: float | None) -> Message:

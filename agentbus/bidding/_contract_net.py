@@ -20,7 +20,7 @@ branches. R. G. Smith, "The Contract Net Protocol", IEEE Transactions on Compute
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, KeysView, Sequence
+from collections.abc import Collection, KeysView, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
@@ -291,6 +291,19 @@ class Negotiation:
             case Withdrawn():
                 return self._end(Refused("the buyer has withdrawn the job"))
 
+    # -- for subclasses that identify a bidder by more than its name -----------------------------------------------
+
+    def _name(self, bidder: str) -> str:
+        """Return the name under which errors show a bidder."""
+        return bidder
+
+    def _by_name(self, errors: Mapping[str, AgentBusError]) -> dict[str, AgentBusError]:
+        return {self._name(bidder): error for bidder, error in errors.items()}
+
+    def _ranking(self) -> tuple[list[Ranked], Mapping[str, AgentBusError]]:
+        """Return the ranked bids, best first, and an error for each bid that is left out."""
+        return self._rule.rank(self._bids, self._value)
+
     # -- bidding ---------------------------------------------------------------------------------------------------
 
     def _proposed(self, bid: Bid, now: float) -> list[Effect]:
@@ -301,8 +314,9 @@ class Negotiation:
         self._proposers[bidder] = None
         if self.phase == "doing":
             return self._answers(bidder, Refused("its bid came too late"), now)
+        name = self._name(bidder)
         if wrong := (
-            invalid("the bid of", bid.bid, self._value, bidder) or invalid("the weight of", bid.weight, 1.0, bidder)
+            invalid("the bid of", bid.bid, self._value, name) or invalid("the weight of", bid.weight, 1.0, name)
         ):
             return self._answers(bidder, wrong, now)
         self._bids.append(bid)
@@ -323,15 +337,16 @@ class Negotiation:
         return []
 
     def _close(self, now: float) -> list[Effect]:
-        ranked, unranked = self._rule.rank(self._bids, self._value)
+        ranked, unranked = self._ranking()
         self.refusals.update(unranked)
         wanted = self._rule.winners
         if len(ranked) < wanted:
             few = f"{len(ranked)} bids of at least {wanted}" if ranked else "no bid"
-            said = "; ".join(f"{name}: {why}" for name, why in list(self.refusals.items())[:3])
+            refusals = self._by_name(self.refusals)
+            said = "; ".join(f"{name}: {why}" for name, why in list(refusals.items())[:3])
             silence = "no other agent answered" if ranked else "no agent answered"
             silence += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
-            return self._end(NoBids(f"{few}: {said or silence}", refusals=self.refusals))
+            return self._end(NoBids(f"{few}: {said or silence}", refusals=refusals))
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
@@ -365,21 +380,22 @@ class Negotiation:
 
     def _fell(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
         del self._until[bidder]
-        replaced = bidder in self.failures
+        replaced, name = bidder in self.failures, self._name(bidder)
         if bidder in self._twice and isinstance(why, Refused):
-            why = Refused(f"{why}; two bids came from {bidder!r}: is there another agent with this name?")
+            why = Refused(f"{why}; two bids came from {name!r}: is there another agent with this name?")
         self.failures[bidder] = why
         if now >= self._ends_s:
-            return self._late(f"{bidder!r} had the job, and failed")
+            return self._late(f"{name!r} had the job, and failed")
         if self._next and not replaced:
             return [self._accept(self._next.popleft(), now)]
         if len(self._until) + len(self._done) >= self._rule.winners:
             return []
-        said = "; ".join(f"{name}: {type(error).__name__}: {error}" for name, error in list(self.failures.items())[:3])
+        failures = self._by_name(self.failures)
+        said = "; ".join(f"{name}: {type(error).__name__}: {error}" for name, error in list(failures.items())[:3])
         many = f"each of {len(self.failures)} winners failed"
         if self._until or self._done:
             many = f"{len(self.failures)} of {len(self._accepted)} winners failed, and no other bidder is left"
-        return self._end(AllFailed(f"{many}: {said}", failures=self.failures))
+        return self._end(AllFailed(f"{many}: {said}", failures=failures))
 
     # -- time ------------------------------------------------------------------------------------------------------
 
@@ -389,7 +405,7 @@ class Negotiation:
         if now >= self._ends_s:
             before = len(self.failures.keys() - self._until.keys())
             failed = f" ({before} failed before)" if before else ""
-            return self._late(f"{', '.join(map(repr, self._until))} had the job{failed}")
+            return self._late(f"{', '.join(repr(self._name(bidder)) for bidder in self._until)} had the job{failed}")
         effects: list[Effect] = []
         for bidder in [name for name, until_s in self._until.items() if until_s <= now]:
             self._until[bidder] = self._ends_s  # the winner continues, and may still finish first

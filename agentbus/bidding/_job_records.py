@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import cached_property
+from random import Random
 from typing import TYPE_CHECKING, Any
 
 from ._decision_history import DecisionHistory
+from ._weighted_negotiation import key_of
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
@@ -26,7 +29,7 @@ class JobRecords:
     Attributes:
         decisions: The decisions of the node's buyers and bidders.
         audiences: The known bidders, by job type.
-        at_work: The jobs in progress, by winner. Change it only with `begin` and `end`.
+        at_work: The jobs in progress, by the winner's key. Change it only with `begin` and `end`.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -34,6 +37,11 @@ class JobRecords:
         self.decisions = DecisionHistory(bus.clock_us)
         self.audiences: dict[str, KnownBidders] = {}
         self.at_work: dict[str, list[Delegation[Any]]] = {}
+
+    @cached_property
+    def rng(self) -> Random:
+        """Decides which bids of reduced weight compete. In a simulation, the epoch is derived from the seed."""
+        return Random(self._bus.epoch)
 
     def begin(self, winner: str, delegation: Delegation[Any]) -> None:
         """Record that a winner has started a job of one of this node's buyers."""
@@ -50,14 +58,15 @@ class JobRecords:
         if not self.at_work:
             self._bus.on_answer = None
 
-    def heard(self, sender: str, buyer: str = "") -> None:
+    def heard(self, sender: str, epoch: int, buyer: str = "") -> None:
         """Treat a message from `sender` as progress on the jobs that it is doing for `buyer`.
 
         An empty `buyer` stands for all buyers of this node.
         """
-        for delegation in tuple(self.at_work.get(sender, ())):
+        key = key_of(sender, epoch)
+        for delegation in tuple(self.at_work.get(key, ())):
             if buyer in ("", delegation.buyer):
-                delegation.heard(sender)
+                delegation.heard(key)
 
 
 @dataclass(slots=True)
@@ -65,40 +74,41 @@ class KnownBidders:
     """The bidders that a call for proposals of one job type waits for.
 
     These are the bidders in the peer view and the bidders that have replied before. A bidder that is silent when
-    bidding closes is not waited for again until it replies or restarts.
+    bidding closes is not waited for again until it replies. Names include the epoch; see `key_of`.
 
     Attributes:
         looked_s: The time at which the peer view was last read.
         seen: The value that the peer view returned.
-        lives: The epoch of each bidder in the peer view. The mapping is replaced on each update.
+        lives: The bidders in the peer view. The set is replaced on each update.
         known: The agents that have replied before.
     """
 
     looked_s: float = float("-inf")
     seen: object = None
-    lives: Mapping[str, int] = field(default_factory=dict[str, int])
+    lives: frozenset[str] = field(default_factory=frozenset[str])
     known: dict[str, None] = field(default_factory=dict[str, None])
-    _silent: dict[str, int] = field(default_factory=dict[str, int])
+    _silent: set[str] = field(default_factory=set[str])
     _expected: frozenset[str] | None = None
 
-    def look(self, lives: Mapping[str, int], now: float) -> None:
-        """Update the bidders from the peer view, given as a mapping from name to epoch."""
+    def look(self, lives: frozenset[str], now: float) -> None:
+        """Update the bidders from the peer view. Bidders that have left the view are forgotten."""
         self.looked_s = now
-        self.lives = dict(lives)
-        self._silent = {name: epoch for name, epoch in self._silent.items() if name in lives}
+        for key in self.lives - lives:
+            self.known.pop(key, None)
+        self.lives = lives
+        self._silent = self._silent & lives
         self._expected = None
 
     def expected(self) -> frozenset[str]:
         """Return the agents that should reply to the next call."""
         if self._expected is None:
-            viewed = (name for name, epoch in self.lives.items() if self._silent.get(name) != epoch)
-            self._expected = frozenset((*self.known, *viewed))
+            self._expected = (self.lives - self._silent).union(self.known)
         return self._expected
 
     def heard(self, name: str) -> None:
         """Record that an agent has replied, for the first time or after being silent."""
         self._expected = None
-        self._silent.pop(name, None)
+        self._silent.discard(name)
         if len(self.known) < REMEMBER:
             self.known[name] = None
 
@@ -108,4 +118,4 @@ class KnownBidders:
             self._expected = None
             self.known.pop(name, None)
             if name in self.lives:
-                self._silent[name] = self.lives[name]
+                self._silent.add(name)

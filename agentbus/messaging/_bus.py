@@ -14,14 +14,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from .._subjects import Subjects, node_of
 from ..errors import AgentBusError, Closed
 from ..limits import Limits, Watcher
-from ..peers import PeerId
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._accepted_request_tracking import PendingRequests
 from ._first_heartbeat_timeout import FirstHeartbeatTimer
@@ -32,6 +31,7 @@ from ._inbound_message import Inbound, Listener
 from ._large_message_receiver import LargeMessageReceiver
 from ._large_message_sender import LargeMessageSender
 from ._plain_client_replies import PlainClientReplies
+from ._quarantine import Standings
 from ._reply_inbox import BROKER_ONLY, ReplyInbox
 
 T = TypeVar("T")
@@ -40,14 +40,6 @@ END_S = 2.0
 """Seconds that each value of `Bus.shared` gets to finish its work when the node stops."""
 MAX_HOPS = 64
 """A longer chain of messages that cause one another is treated as a loop."""
-
-
-class Standings(Protocol):
-    """Reports how much work each agent should get. The node's healer implements this protocol."""
-
-    def weight(self, peer: PeerId) -> float:
-        """Return the agent's share of work, from 0 in quarantine to 1 with full trust."""
-        ...
 
 
 class Bus(FrameSender):
@@ -78,7 +70,6 @@ class Bus(FrameSender):
         own_inbox: Receives the replies and control messages for this node.
         foreign: Replies to clients that do not use agentbus.
         of_identities: Whether the realm has identities; see `trust_broker_only`.
-        standings: The node's healer while it runs, and otherwise None.
         departures: Sends messages above the broker's limit; None if the node sends none.
     """
 
@@ -105,7 +96,6 @@ class Bus(FrameSender):
         self.limits = limits
         self.of_identities = False
         self.closed = False
-        self.standings: Standings | None = None
         self.settled = asyncio.Event()
         self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
         self.on_lost: Callable[[str, int, AgentBusError], None] = lambda _subject, _count, _error: None
@@ -139,12 +129,21 @@ class Bus(FrameSender):
         self.reading.large = receiver
 
     @property
-    def on_answer(self) -> Callable[[str], None] | None:
-        """If set, it is called with the sender of each frame of replies."""
+    def standings(self) -> Standings | None:
+        """The node's healer while it runs, and otherwise None."""
+        return self.own_inbox.standings
+
+    @standings.setter
+    def standings(self, standings: Standings | None) -> None:
+        self.own_inbox.standings = standings
+
+    @property
+    def on_answer(self) -> Callable[[str, int], None] | None:
+        """If set, it is called with the sender and the epoch of each frame of replies."""
         return self.own_inbox.on_answer
 
     @on_answer.setter
-    def on_answer(self, callback: Callable[[str], None] | None) -> None:
+    def on_answer(self, callback: Callable[[str, int], None] | None) -> None:
         self.own_inbox.on_answer = callback
 
     @property

@@ -64,7 +64,7 @@ class GatherCall(RequestCall, Generic[R]):
         gave_up: Whether the deadline passed before there were enough replies.
     """
 
-    __slots__ = ("_closing", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
+    __slots__ = ("_closing", "_discarded", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
 
     def __init__(
         self,
@@ -81,6 +81,7 @@ class GatherCall(RequestCall, Generic[R]):
         self.replies: Replies[R] = Replies()
         self._waiting = set(named) if named else None
         self._closing = self.gave_up = False
+        self._discarded: set[str] = set()
         self.calls: Sequence[RequestCall] = (self,)
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
@@ -100,7 +101,16 @@ class GatherCall(RequestCall, Generic[R]):
         """Record that an agent has failed."""
         if not self.future.done():
             self.replies.failures[source] = error
+            self._discarded.discard(source)
             self._heard(source)
+
+    def discard(self, source: str, epoch: int, error: AgentBusError) -> None:
+        """List an agent among the failures, but do not count it towards `at_most`."""
+        if (responder := (self.responders or {}).get((source, epoch))) is not None:
+            responder.over = True
+        if not self.future.done() and source not in self.replies.failures:
+            self.replies.failures[source] = error
+            self._discarded.add(source)
 
     def _heard(self, source: str) -> None:
         answered = next((each for each in self._responders() if each.source == source and not each.over), None)
@@ -116,7 +126,7 @@ class GatherCall(RequestCall, Generic[R]):
             return
         if len(replies) >= enough:
             self._end()
-        elif len(replies) + len(replies.failures) >= enough and not self._closing:
+        elif len(replies) + len(replies.failures) - len(self._discarded) >= enough and not self._closing:
             self._closing = True
             self.wait_until(self.future.get_loop().time() + GRACE_S)
 

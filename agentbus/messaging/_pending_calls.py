@@ -42,12 +42,14 @@ class CallRegistry:
         left: The ports of calls that were abandoned before their reply, by number. The oldest are forgotten.
         unheard: Handles "no responders" for frames that are not requests.
         unsigned: Called for each call that has had no heartbeat when a check first finds it.
+        sender_epoch: The epoch of the node whose frame of replies is being handled.
         looks: Whether a check is scheduled. A check schedules the deadlines of the calls since the previous one.
     """
 
     def __init__(self, deadlines: DeadlineQueue) -> None:
         self._deadlines = deadlines
         self._noted = 0
+        self.sender_epoch = 0
         self.looks = False
         self.open: dict[int, RequestCall] = {}
         self.get = self.open.get

@@ -86,23 +86,23 @@ class PortBase:
         lane, payload = self.lane(subject, full_name(message), hops), serialize(message)
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 
-    def put_alone(self, subject: str, message: Message, hops: int, cause: Cause | str) -> None:
-        """Like `put`, but in a frame of its own, so that a queue group can distribute messages one by one."""
+    def put_alone(
+        self, subject: str, message: Message, hops: int, cause: Cause | str, nobody: Callable[[], None] | None = None
+    ) -> None:
+        """Like `put`, but in a frame of its own, so that a queue group can distribute messages one by one.
+
+        `nobody` is called if the broker reports no subscriber.
+        """
         lane = self._new_lane(subject, full_name(message), hops)
         payload = serialize(message)
         self._check(lane, payload, cause)
         lane.put(payload, cause)
         self.bus.yield_to(lane)
-        self.bus.emit(lane)
+        self.bus.emit(lane, nobody)
 
     def notify(self, subject: str, message: Message, nobody: Callable[[], None]) -> None:
         """Send a one-way message in a frame of its own. Call `nobody` if the broker reports no subscriber."""
-        lane = self._new_lane(subject, full_name(message), 0)
-        payload = serialize(message)
-        self._check(lane, payload)
-        lane.put(payload)
-        self.bus.yield_to(lane)
-        self.bus.emit(lane, nobody)
+        self.put_alone(subject, message, 0, "", nobody)
 
     def _begin(self, lane: MessageBatch, payload: bytes, cause: Cause | str) -> bool:
         """Put the first message into a batch.

@@ -17,6 +17,7 @@ from ..transports._domains import uplink_hint
 from ..transports._interface import TOGETHER_S, BatchingTransport, Headers, StoreBatcher, Stored, UnsequencedMessage
 from ._batch_signing import BatchSigner
 from ._batching import MessageBatch
+from ._durability_mismatch import DurabilityCheck
 from ._frame_sender import FrameSender
 from ._frames import SingleFrames
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
@@ -53,6 +54,7 @@ class DurableEventPort(PortBase):
             lane = self.lane(self.bus.subjects.durable(name, topic), name, hops)
             self._durables = with_room(self._durables)
             self._durables[message.__class__, topic, hops] = lane
+            self.bus.shared(DurabilityCheck).durable(name, topic)
         return lane
 
     def keep_writer(self, message: Message, topic: str) -> None:

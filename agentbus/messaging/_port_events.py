@@ -5,6 +5,7 @@ from __future__ import annotations
 from google.protobuf.message import EncodeError, Message
 
 from ._batching import MessageBatch
+from ._durability_mismatch import DurabilityCheck
 from ._port_base import LaneKey, PortBase, with_room
 from ._serialization import (
     Cause,
@@ -33,7 +34,12 @@ class EventPort(PortBase):
         """
         kind = type(message)
         key = (kind, topic, hops) if hops else (kind, topic) if topic else kind
-        lane = self.events.get(key) or self._event_lane(key, message, topic, hops)
+        lane = self.events.get(key)
+        if lane is None:
+            lane = self._event_lane(key, message, topic, hops)
+            if (nobody := self.bus.shared(DurabilityCheck).live(lane.type_name, topic)) is not None:
+                self.put_alone(lane.subject, message, hops, cause, nobody)
+                return self.bus.transport.congested
         try:
             encode = lane.encode
             payload = encode(message)

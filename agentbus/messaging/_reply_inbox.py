@@ -12,6 +12,7 @@ from ._frame_decoder import FrameDecoder
 from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import ERROR_KIND, PART, Inbound, Listener, foreign_error, header
 from ._pending_calls import WITHOUT_FRAMES, CallRegistry
+from ._quarantine import Standings, discard_quarantined
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 BROKER_ONLY = ".own.r"
@@ -34,7 +35,8 @@ class ReplyInbox:
 
     Attributes:
         broker_only: Whether "no responders" counts only on subjects that end with `BROKER_ONLY`.
-        on_answer: If set, it is called with the sender of each frame of replies.
+        on_answer: If set, it is called with the sender and the epoch of each frame of replies.
+        standings: If it is set, the replies of quarantined agents are discarded.
         heard_s: The loop time of the last message for a listener of `hear`.
     """
 
@@ -59,7 +61,8 @@ class ReplyInbox:
         self._signed = signed
         self._loop = asyncio.get_running_loop()
         self.broker_only = False
-        self.on_answer: Callable[[str], None] | None = None
+        self.on_answer: Callable[[str, int], None] | None = None
+        self.standings: Standings | None = None
         self._notices: dict[str, Callable[[Frame], int | None]] = {
             full_name(Signs): monitor.heard,
             full_name(Left): pending.left,
@@ -131,9 +134,12 @@ class ReplyInbox:
         if not frame.answers:
             take = self._notices.get(frame.type)
             return (take(frame) if take is not None else 0) or 0
+        self._calls.sender_epoch = frame.epoch
+        if self.standings is not None:
+            discard_quarantined(frame, self.standings, self._calls, self._monitor)
         if self.on_answer is not None:
             for source in set(frame.sources) or (frame.source,):
-                self.on_answer(source)
+                self.on_answer(source, frame.epoch)
         if frame.parts:
             return self._monitor.parts(frame)
         if frame.type == LARGE_TYPE and self._decoder.large is not None:

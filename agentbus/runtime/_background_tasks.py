@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import EverySpec
@@ -13,6 +14,7 @@ from ..agents._handler_context import Context
 from ..errors import said
 from ..observability._counters import Counters
 from ._contextvar_isolation import CleanContexts
+from ._mistake_warnings import MistakeWarnings, tick_limit_s
 from ._task_errors import call
 
 
@@ -71,7 +73,8 @@ SETTLED_S = 0.05
 class PeriodicTask:
     """Runs an `@every` behavior until it is ended or the agent stops running.
 
-    Ticks run one after another. A late tick delays the next one, and missed ticks are not made up.
+    Ticks run one after another. A late tick delays the next one, and missed ticks are not made up. A tick that blocks
+    many later ones is reported once.
     """
 
     __slots__ = ("_act", "_contexts", "_counters", "_due", "_host", "_over", "_resting", "_spec", "task")
@@ -109,6 +112,7 @@ class PeriodicTask:
         host, spec, counters = self._host, self._spec, self._counters
         loop, settled = host.port.bus.loop, host.port.bus.settled
         clean = context.copy()
+        limit_s, warn = tick_limit_s(host, spec), partial(host.port.bus.shared(MistakeWarnings).tick_blocks, host, spec)
         if spec.immediately and not settled.is_set():  # the first tick should see the node's other agents
             with suppress(TimeoutError):
                 async with asyncio.timeout(SETTLED_S):
@@ -118,6 +122,7 @@ class PeriodicTask:
             await asyncio.sleep(max(0.0, self._due + shift - loop.time()))
             self._resting = False
             began = loop.time()
+            alarm = None if limit_s is None else loop.call_later(limit_s, warn)
             try:
                 await call(self._act, Context(host))
                 counters.handled += 1
@@ -128,6 +133,10 @@ class PeriodicTask:
             finally:
                 counters.busy_s += loop.time() - began
                 self._resting = True
+                if alarm is not None:
+                    alarm.cancel()
+            if limit_s is not None and loop.time() - began > limit_s:  # a tick that blocks the loop delays the alarm
+                warn()
             self._due = max(self._due + spec.period_s, loop.time())
             if not self._contexts.unchanged(context, clean):
                 self.task = self._begin()

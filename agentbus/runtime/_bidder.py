@@ -25,9 +25,12 @@ from ..bidding._codec import AWARD, CANCELLATION, Award, Cancellation, DecodedCa
 from ..bidding._contract_net import Terms, invalid
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import JobRecords
+from ..bidding._weighted_negotiation import QUARANTINED
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
 from ..messaging._inbound_message import Inbound
+from ..messaging._quarantine import is_quarantined
 from ..messaging._serialization import Frame, full_name
+from ..peers import PeerId
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
@@ -85,6 +88,7 @@ class Bidder:
         "_reoffers",
         "_returns",
         "_spec",
+        "_subject",
         "_taken",
     )
 
@@ -95,6 +99,7 @@ class Bidder:
         self._name = full_name(spec.type)
         self._returns = full_name(spec.reply)
         self._offer = offer
+        self._subject = host.port.bus.subjects.agent(host.name, AWARD)
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
         self._taken: OrderedDict[JobKey, int] = OrderedDict()  # the number of the award
         self._engagements: dict[JobKey, ActiveContract] = {}  # the awarded jobs that have not ended
@@ -112,7 +117,8 @@ class Bidder:
     def called(self, inbound: Inbound) -> None:
         """Answers the calls for proposals in a frame."""
         frame = inbound.frame
-        if inbound.foreign or not inbound.reply or frame.source == self._host.name:
+        namesake = frame.source == self._host.name
+        if inbound.foreign or not inbound.reply or (namesake and frame.epoch == self._host.epoch):
             if inbound.foreign:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
@@ -122,7 +128,7 @@ class Bidder:
         queue, at_us = self.queue(), bus.clock_us()  # constant while this frame is handled
         for index, call in enumerate(inbound.read(call_of)):
             key = (source, epoch, number + index)
-            if key not in self._open and key not in self._taken:
+            if key not in self._open and key not in self._taken and (call.copies or not namesake):
                 self._answer(inbound, index, key, call, queue, at_us)
         self._forget(inbound.received_s)
 
@@ -143,8 +149,10 @@ class Bidder:
 
     def _answer(self, inbound: Inbound, index: int, key: JobKey, call: DecodedCall, queue: float, at_us: int) -> None:
         host, frame = self._host, inbound.frame
-        payload, terms, result, broken = call
-        if broken:
+        payload, terms, result, broken, _ = call
+        if self._is_quarantined():
+            decision = Decision(refusal=Refused(QUARANTINED))
+        elif broken:
             decision = Decision(refusal=SchemaMismatch(f"not a call for proposals: {broken}"))
         elif result and result != self._returns:
             decision = Decision(refusal=SchemaMismatch(f"it returns a {self._returns}, not a {result}"))
@@ -165,7 +173,12 @@ class Bidder:
         self._held += len(payload)
         cause = frame.cause(index).message if frame.causes else ""
         self._open[key] = OpenBid(payload, terms, own_cost, cost, bid, weight, expires_s, self._awards, cause)
-        host.port.reply(inbound.inbox, frame.sequence + index, proposal(bid, weight), frame.hops + 1)
+        host.port.reply(inbound.inbox, frame.sequence + index, proposal(bid, weight, host.node), frame.hops + 1)
+
+    def _is_quarantined(self) -> bool:
+        host = self._host
+        standings = host.port.bus.standings
+        return standings is not None and is_quarantined(standings, PeerId(host.name, host.epoch))
 
     def _note(self, key: JobKey, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
         host = self._host
@@ -239,6 +252,9 @@ class Bidder:
                 answer(self._host, inbound, index, Refused("this job was awarded to it before"))
             return taken is not None
         # Step 2: check the award against the bid.
+        if self._is_quarantined():
+            answer(self._host, inbound, index, Refused(QUARANTINED))
+            return True
         if wrong := invalid("the price", award.price) or invalid("the payment", award.payment):
             answer(self._host, inbound, index, wrong)
             return True
@@ -277,11 +293,11 @@ class Bidder:
             asking=frame.asking,
             causes=frame.causes_in(index, index + 1),
         )
-        order = Inbound(job, inbound.subject, inbound.reply, inbound.received_s)
+        order = Inbound(job, self._subject, inbound.reply, inbound.received_s)
         order.engagement, order.call_cause = engagement, known.cause
         order.opened = inbound.opened
         until_s = inbound.received_s + deadlines[0] / 1000 if deadlines else known.expires_s
-        won = WonJob(key, order, engagement, known.cost, known.weight, until_s)
+        won = WonJob(key, order, engagement, known.cost, known.weight, until_s, award.patient)
         # Step 4: do the job here, unless other awards since the bid have made this agent busy. In that case the job
         # costs more than was bid, and another agent may do it for less.
         in_parts = frame.asking is not None and frame.asking.window  # a streaming job cannot be subcontracted

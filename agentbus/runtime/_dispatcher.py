@@ -22,17 +22,20 @@ from ..bidding._codec import CALL, REJECTION
 from ..declared._type_description_replies import DescribeTypes, described
 from ..errors import AgentBusError, SchemaMismatch
 from ..limits import Buckets, Rate
+from ..messaging._durability_mismatch import DurabilityCheck, Subscriber
 from ..messaging._inbound_message import Inbound, Listener
 from ..messaging._ping import PingCall
 from ..messaging._port_base import warn_of_default_package
 from ..messaging._request_call import RequestCall
 from ..messaging._serialization import Pace, full_name, parse_json
 from ..transports._interface import Subscription
+from ._award_inbox import AwardInbox
 from ._behavior_worker import BehaviorWorker, answer
 from ._bidder import Bidder
 from ._durable_consumer import DurableConsumer
 from ._durable_worker import DurableWorker
 from ._event_worker import EventWorker
+from ._mistake_warnings import MistakeWarnings
 from ._shared_subscriptions import Cancel
 
 PROBE_TIMEOUT_S = 30.0
@@ -166,6 +169,7 @@ class Dispatcher:
         bus = host.port.bus
         for behavior in (*host.behaviors.rpc, *host.behaviors.on):
             warn_of_default_package(bus.transport, full_name(behavior.type))
+        self._check_for_mistakes()
         if unscoped := [spec.name for spec in host.behaviors.rpc if spec.key is not None and spec.key_scope is None]:
             self._probe = ReplicaProbe(host, unscoped)  # before this node subscribes, so that only others can answer
         self._begun, self._bidders = True, ()
@@ -222,6 +226,17 @@ class Dispatcher:
                 subscription.drain()
             self._undirected = ()
 
+    def _check_for_mistakes(self) -> None:
+        host = self._host
+        host.port.bus.shared(MistakeWarnings).check_overrides(host)
+        for spec in host.behaviors.on:
+            worker = host.worker_of(spec)
+            consumer = worker.durable if isinstance(worker, DurableWorker) else ""
+            subscriber = Subscriber(f"{host.name}.{spec.name}", self._realm.log, self._realm.streams.log)
+            host.port.bus.shared(DurabilityCheck).subscribed(
+                full_name(spec.type), self._topic(spec), consumer, subscriber
+            )
+
     def _shared(self) -> Iterator[tuple[str, str, Listener]]:
         """Yields the subject, type and listener of each subscription that is shared with the node's other agents.
 
@@ -242,6 +257,9 @@ class Dispatcher:
         routes, subjects = self._realm.routes, self._realm.subjects
         bidder = Bidder(self._host, spec, worker.offer)
         self._bidders += (bidder,)
+        awards = self._host.port.bus.shared(AwardInbox)
+        awards.join(self._host.port, self._decided)
+        self._cancels += (partial(awards.leave, self._host.name),)
         for subject, type_name, hear in (
             (subjects.call(name), CALL, _admitted(worker, bidder.called)),
             (subjects.closed(name), REJECTION, bidder.closed),
@@ -274,7 +292,8 @@ class Dispatcher:
         kind = inbound.frame.type
         # Internal message types come first. An agent needs no behavior for them.
         if self._bidders and kind in self._bidders[0].orders:
-            self._decided(inbound)
+            for index in range(len(inbound.frame.payloads)):
+                self._decided(inbound, index)
             return
         if kind == PACE:
             if self._probe is not None:
@@ -331,11 +350,10 @@ class Dispatcher:
                     reply.agent.CopyFrom(write_description(self._host.agent))
                 answer(self._host, inbound, index, reply)
 
-    def _decided(self, inbound: Inbound) -> None:
-        """Passes awards and cancellations to the bidder that knows the call. Unknown awards are refused."""
-        for index in range(len(inbound.frame.payloads)):
-            if not any(bidder.decided(inbound, index) for bidder in self._bidders):
-                self._bidders[0].refuse(inbound, index)
+    def _decided(self, inbound: Inbound, index: int) -> None:
+        """Passes an award or a cancellation to the bidder that knows the call. An unknown award is refused."""
+        if not any(bidder.decided(inbound, index) for bidder in self._bidders):
+            self._bidders[0].refuse(inbound, index)
 
 
 def _admitted(worker: BehaviorWorker, called: Listener) -> Listener:

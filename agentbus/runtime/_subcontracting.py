@@ -2,7 +2,7 @@
 
 Jobs are offered one at a time. The next job is offered when bidding for the previous one has closed, so that the agent
 that won it bids with its new cost. A job is subcontracted at most once. `agentbus.agents._bidding_policies` has the
-formula for the payment.
+formula for the payment. The original buyer receives heartbeats meanwhile, as it does for a job in the mailbox.
 
 Invariants: at most `WAITING` jobs wait to be offered, and the agent does any others itself. Every job is done here,
 passed on, or answered with an error. The original buyer never pays more than its award stated.
@@ -11,8 +11,9 @@ passed on, or answered with an error. The original buyer never pays more than it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from math import inf
 from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
@@ -28,7 +29,9 @@ from ..bidding._contract_net import Terms, invalid
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import WINDOW_S, JobRecords
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
+from ..messaging._accepted_request_tracking import Accepted, HandlerTask
 from ..messaging._inbound_message import Inbound
+from ..messaging._sending_port import Port
 from ._behavior_worker import answer
 
 WAITING = 1024
@@ -45,6 +48,7 @@ class WonJob(NamedTuple):
         cost: the cost at the time of the bid, including the agent's unfinished jobs.
         weight: the weight used for the bid.
         until_s: the event loop time at which the buyer stops waiting.
+        patient: whether the buyer replaces a winner only if it fails or stops sending heartbeats.
     """
 
     key: JobKey
@@ -53,6 +57,7 @@ class WonJob(NamedTuple):
     cost: float
     weight: float
     until_s: float
+    patient: bool = False
 
 
 class Subcontractor:
@@ -65,7 +70,7 @@ class Subcontractor:
         keep: does a job on this agent.
     """
 
-    __slots__ = ("_decide", "_host", "_keep", "_spec", "_turn", "tasks")
+    __slots__ = ("_decide", "_host", "_jobs", "_keep", "_spec", "_turn", "tasks", "watched")
 
     def __init__(
         self,
@@ -79,7 +84,22 @@ class Subcontractor:
         self._decide = decide
         self._keep = keep
         self._turn = asyncio.Lock()
+        self._jobs: dict[JobKey, Inbound] = {}
         self.tasks: set[asyncio.Task[None]] = set()
+        self.watched = False
+
+    @property
+    def port(self) -> Port:
+        """See `RequestAcceptor`."""
+        return self._host.port
+
+    def accepted(self) -> Iterator[Accepted]:
+        """See `RequestAcceptor`."""
+        return ((order, 0, None) for order in self._jobs.values())
+
+    def running(self) -> Iterator[HandlerTask]:
+        """See `RequestAcceptor`. No handler runs for a job that is being subcontracted."""
+        return iter(())
 
     def take(self, won: WonJob) -> None:
         """Starts a task that subcontracts the job, keeps it or refuses it."""
@@ -89,9 +109,12 @@ class Subcontractor:
         task = self._host.port.bus.loop.create_task(self._run(won), name=f"{self._spec.name}: offered once more")
         self.tasks.add(task)
         task.add_done_callback(partial(self._over, won))
+        self._jobs[won.key] = won.order
+        self.port.bus.pending.watch(self)
 
     def _over(self, won: WonJob, task: asyncio.Task[None]) -> None:
         self.tasks.discard(task)
+        self._jobs.pop(won.key, None)
         engagement = won.engagement
         if task.cancelled() and not (engagement.cancelled or engagement.ended):
             engagement.stop = None  # a restarted agent does the job, and a stopped agent refuses it
@@ -157,7 +180,7 @@ class Subcontractor:
                 host.log,
                 window_s=min(WINDOW_S, left_s / 2),
                 deadline_s=left_s,
-                patience_s=None,
+                patience_s=inf if won.patient else None,
                 cause=(frame.hops + 1, won.order.caused(0)),
             )
             try:

@@ -203,6 +203,7 @@ class StreamState:
         first: The sequence number of the oldest message.
         last: The sequence number of the newest message. In an empty stream, `last` is ``first - 1``.
         limits: The limits of the stream.
+        consumers: The number of the stream's consumers, or None if the transport does not report it.
     """
 
     messages: int
@@ -210,6 +211,7 @@ class StreamState:
     first: int
     last: int
     limits: StreamLimits
+    consumers: int | None = None
 
     @property
     def fullest(self) -> tuple[str, float]:

@@ -313,6 +313,7 @@ async def test_a_value_that_is_no_number_is_refused_before_anything_is_sent(valu
         for wrong in (0.0, -1.0, math.nan, math.inf):
             with pytest.raises(ConfigurationError, match="bid_window_s"):
                 await node.delegate(Delivery(), Receipt, bid_window_s=wrong)
+        for wrong in (0.0, -1.0, math.nan, -math.inf):
             with pytest.raises(ConfigurationError, match="patience_s"):
                 await node.delegate(Delivery(), Receipt, patience_s=wrong)
         with pytest.raises(ConfigurationError, match="deadline"):
@@ -433,10 +434,10 @@ async def awarded(there: Wire, call: int) -> bool:
 
 async def test_two_awards_of_one_job_begin_it_once_and_a_repeated_one_is_no_second(url: str) -> None:
     notes: dict[str, Any] = {}
-    async with town(url, near=Courier(2.0, notes)) as (_, _there), wire(url) as stranger:
+    async with town(url, near=Courier(2.0, notes)) as (_, there), wire(url) as stranger:
         call = framed(CALL, CallForProposals(job=Delivery(number=5).SerializeToString()).SerializeToString(), 1)
         offer = await reply_to(stranger, DEFAULT.call("examples.couriers.v1.Delivery"), call, 1)
-        assert Proposal.FromString(offer.payloads[0]) == Proposal(bid=2.0, weight=0.0)
+        assert Proposal.FromString(offer.payloads[0]) == Proposal(bid=2.0, weight=0.0, node=there.name)
         to_near = DEFAULT.agent("near", AWARD)
         award = framed(AWARD, Award(call=1, price=3.0, payment=2.0).SerializeToString(), 2)
         done = await reply_to(stranger, to_near, award, 2)

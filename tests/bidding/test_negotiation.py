@@ -312,15 +312,16 @@ def test_who_has_answered_is_expected_and_who_was_silent_is_not_until_it_is_hear
     known = KnownBidders()
     assert known.expected() == set()
     known.heard("a")
-    known.look({"b": 1, "mute": 1}, 0.0)
+    known.look(frozenset({"b", "mute"}), 0.0)
     assert known.expected() == {"a", "b", "mute"}
     known.missed({"mute", "a"})
     assert known.expected() == {"b"}
-    known.look({"b": 1, "mute": 1}, 1.0)
+    known.look(frozenset({"b", "mute"}), 1.0)
     assert known.expected() == {"b"}
-    known.look({"b": 1, "mute": 2}, 2.0)  # a new life
-    assert known.expected() == {"b", "mute"}
-    known.missed({"mute"})
+    known.look(frozenset({"b", "mute", "new"}), 2.0)
+    assert known.expected() == {"b", "new"}
+    known.heard("new")
+    known.look(frozenset({"b", "mute"}), 3.0)
     known.heard("mute")
     known.heard("a")
     assert known.expected() == {"a", "b", "mute"}
@@ -329,9 +330,9 @@ def test_who_has_answered_is_expected_and_who_was_silent_is_not_until_it_is_hear
 def test_who_has_gone_is_forgotten_however_many_come_and_go() -> None:
     known = KnownBidders()
     for number in range(1000):
-        known.look({f"guest-{number}": number}, float(number))
+        known.look(frozenset({f"guest-{number}"}), float(number))
         known.missed({f"guest-{number}"})
-    known.look({}, 1000.0)
+    known.look(frozenset(), 1000.0)
     assert sys.getsizeof(known._silent) < 1000
 
 

@@ -47,7 +47,7 @@ class MemoryOrderedConsumer:
         self.link = link
         self.receiver = receiver
         self.deadline: float | None = None
-        self._stream = stream
+        self.stream = stream
         self._filters = filters
         self._newest_up_to = stream.last_sequence if after is None else 0
         self._arrived = self._sent = self._looked = after or 0
@@ -57,7 +57,7 @@ class MemoryOrderedConsumer:
     @property
     def behind(self) -> bool:
         """Whether there are unscanned messages, and the window has room for them."""
-        return self in self._all and self._looked < self._stream.last_sequence and self._under_way < WINDOW
+        return self in self._all and self._looked < self.stream.last_sequence and self._under_way < WINDOW
 
     def stop(self) -> None:
         """See `Consumption.stop`."""
@@ -82,15 +82,15 @@ class MemoryOrderedConsumer:
         if self.deadline is not None and self.deadline <= now:
             self._sent, self._under_way, self.deadline = self._arrived, 0, None
             self._looked = self._arrived
-        self._stream.prune(now)
-        end, room = self._stream.last_sequence, WINDOW - self._under_way
+        self.stream.prune(now)
+        end, room = self.stream.last_sequence, WINDOW - self._under_way
         if self._looked >= end:
             return
-        for entry in self._stream.since(self._filters, self._looked):
+        for entry in self.stream.since(self._filters, self._looked):
             if not room or self not in self._all:
                 return
             self._looked = entry.sequence
-            if entry.sequence <= self._newest_up_to and entry.sequence != self._stream.last_of(entry.subject):
+            if entry.sequence <= self._newest_up_to and entry.sequence != self.stream.last_of(entry.subject):
                 continue
             before, self._sent = self._sent, entry.sequence
             room -= 1

@@ -7,6 +7,7 @@ scoped to their stream.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from ..._subjects import check_name, check_subject
 from ...errors import StorageFailed
@@ -66,7 +67,10 @@ class StreamRegistry:
 
     def state(self, stream: str, now: float) -> StreamState:
         """See `Inspecting.stream_state`."""
-        return self._stream(stream, now).state()
+        found = self._stream(stream, now)
+        consumers = sum(name == stream for name, _ in self._consumers)
+        followers = sum(following.stream is found for following in self._followings)
+        return replace(found.state(), consumers=consumers + followers)
 
     def position(self, stream: str, consumer: str) -> Position:
         """See `Inspecting.consumer_position`."""

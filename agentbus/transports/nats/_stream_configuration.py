@@ -25,6 +25,7 @@ def state_of(found: dict[str, Any]) -> StreamState:
         first=state["first_seq"],
         last=state["last_seq"],
         limits=spec_of(found["config"]).limits,
+        consumers=state.get("consumer_count"),
     )
 
 

@@ -5,38 +5,46 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CallForProposals(_message.Message):
-    __slots__ = ("job", "value", "team", "second_price", "again", "result")
+    __slots__ = ("job", "value", "team", "second_price", "again", "result", "copies")
     JOB_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     TEAM_FIELD_NUMBER: _ClassVar[int]
     SECOND_PRICE_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
     job: bytes
     value: float
     team: str
     second_price: bool
     again: bool
     result: str
-    def __init__(self, job: _Optional[bytes] = ..., value: _Optional[float] = ..., team: _Optional[str] = ..., second_price: bool = ..., again: bool = ..., result: _Optional[str] = ...) -> None: ...
+    copies: bool
+    def __init__(self, job: _Optional[bytes] = ..., value: _Optional[float] = ..., team: _Optional[str] = ..., second_price: bool = ..., again: bool = ..., result: _Optional[str] = ..., copies: bool = ...) -> None: ...
 
 class Proposal(_message.Message):
-    __slots__ = ("bid", "weight")
+    __slots__ = ("bid", "weight", "node")
     BID_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
     bid: float
     weight: float
-    def __init__(self, bid: _Optional[float] = ..., weight: _Optional[float] = ...) -> None: ...
+    node: str
+    def __init__(self, bid: _Optional[float] = ..., weight: _Optional[float] = ..., node: _Optional[str] = ...) -> None: ...
 
 class Award(_message.Message):
-    __slots__ = ("call", "price", "payment")
+    __slots__ = ("call", "price", "payment", "agent", "patient")
     CALL_FIELD_NUMBER: _ClassVar[int]
     PRICE_FIELD_NUMBER: _ClassVar[int]
     PAYMENT_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
+    PATIENT_FIELD_NUMBER: _ClassVar[int]
     call: int
     price: float
     payment: float
-    def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ..., payment: _Optional[float] = ...) -> None: ...
+    agent: str
+    patient: bool
+    def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ..., payment: _Optional[float] = ..., agent: _Optional[str] = ..., patient: bool = ...) -> None: ...
 
 class Subcontracted(_message.Message):
     __slots__ = ("result", "type", "payment", "by")
@@ -59,7 +67,9 @@ class Rejection(_message.Message):
     def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ...) -> None: ...
 
 class Cancellation(_message.Message):
-    __slots__ = ("call",)
+    __slots__ = ("call", "agent")
     CALL_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
     call: int
-    def __init__(self, call: _Optional[int] = ...) -> None: ...
+    agent: str
+    def __init__(self, call: _Optional[int] = ..., agent: _Optional[str] = ...) -> None: ...

@@ -1,0 +1,89 @@
+"""A negotiation that distinguishes the copies of a bidder, and applies their standings.
+
+Several nodes may host agents with the same name. Inside the buyer, a bidder is therefore identified by the key
+``name@epoch``. Award rules, errors and deals show only the name.
+
+A bid of weight w competes with probability w. Otherwise it is ranked after all competing bids, and does not affect
+their prices. The bid of a quarantined agent is discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
+
+from ..errors import AgentBusError, Refused
+from ..peers import PeerId
+from ._award_rules import Bid, Ranked
+from ._contract_net import Negotiation
+
+QUARANTINED = "it is quarantined"
+"""The reason for which a quarantined agent gets no job."""
+
+
+@lru_cache(maxsize=4096)
+def key_of(name: str, epoch: int) -> str:
+    """Return the key of one copy of a bidder."""
+    return f"{name}@{epoch}"
+
+
+@lru_cache(maxsize=4096)
+def name_of(key: str) -> str:
+    """Return the agent's name in a key."""
+    return key.partition("@")[0]
+
+
+@lru_cache(maxsize=4096)
+def peer_of(key: str) -> PeerId:
+    """The inverse of `key_of`."""
+    name, _, epoch = key.partition("@")
+    return PeerId(name, int(epoch))
+
+
+class WeightedNegotiation(Negotiation):
+    """A `Negotiation` whose bidders are keys.
+
+    Attributes:
+        competes: Is called once for each bid when bidding closes. It returns True if the bid competes, False if the bid
+            is a last resort, and None if the bid is discarded. Without this function, all bids compete.
+    """
+
+    competes: Callable[[str], bool | None] | None = None
+
+    def named(self) -> tuple[dict[str, AgentBusError], dict[str, AgentBusError]]:
+        """Return the refusals and the failures by name. Each name has the error of the last copy that had one."""
+        return self._by_name(self.refusals), self._by_name(self.failures)
+
+    def _name(self, bidder: str) -> str:
+        return name_of(bidder)
+
+    def _ranking(self) -> tuple[list[Ranked], Mapping[str, AgentBusError]]:
+        errors: dict[str, AgentBusError] = {}
+        if self.competes is None:
+            return self._by_rule(self._bids, errors), errors
+        first: list[Bid] = []
+        last: list[Bid] = []
+        for bid in self._bids:
+            competes = self.competes(bid.bidder)
+            if competes is None:
+                errors[bid.bidder] = Refused(QUARANTINED)
+            else:
+                (first if competes else last).append(bid)
+        return [*self._by_rule(first, errors), *(self._by_rule(last, errors) if last else ())], errors
+
+    def _by_rule(self, bids: Sequence[Bid], errors: dict[str, AgentBusError]) -> list[Ranked]:
+        """Rank bids by the award rule, which receives plain names. Add the bids that it leaves out to `errors`."""
+        shown = [Bid(name_of(key), bid, weight) for key, bid, weight in bids]
+        ranked, invalid = self._rule.rank(shown, self._value)
+        # The bids of two copies can be equal, so they are matched by identity. A subclass of `AwardRule` may return new
+        # bids instead, which are matched by name.
+        left = {id(plain): bid.bidder for plain, bid in zip(shown, bids, strict=True)}
+        keyed: list[Ranked] = []
+        for plain, price in ranked:
+            place = id(plain)
+            if place not in left:
+                place = next((each for each, key in left.items() if name_of(key) == plain.bidder), 0)
+            if place:
+                keyed.append(Ranked(Bid(left.pop(place), plain.bid, plain.weight), price))
+        errors.update({key: invalid[name_of(key)] for key in left.values() if name_of(key) in invalid})
+        return keyed
