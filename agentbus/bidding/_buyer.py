@@ -205,7 +205,7 @@ class Delegation(RequestCall, Generic[R]):
         self._speakers: dict[str, StreamingCall] = {}
         self._rejected: Reject | None = None
         self._closed: Callable[[], None] | None = None
-        self._subcontracts: dict[str, tuple[str, float]] = {}
+        self._subcontracts: dict[str, tuple[PeerId, float]] = {}
         self._todo: deque[Effect] = deque()
         self._busy = False
         self._bucket: Bucket | None = None
@@ -308,15 +308,15 @@ class Delegation(RequestCall, Generic[R]):
     def _winner(self, ranked: Ranked) -> Winner[R]:
         key = ranked.bid.bidder
         name = name_of(key)
-        by, payment = self._subcontracts.get(key, (name, ranked.payment))
+        by, payment = self._subcontracts.get(key) or (PeerId(name, self._epochs[key]), ranked.payment)
         return Winner(
             agent=name,
-            by=by,
+            by=by.name,
             bid=ranked.bid.bid,
             price=ranked.price,
             payment=min(payment, ranked.payment),
             result=self._results[key],
-            peer=PeerId(name, self._epochs[key]),
+            peer=by,
         )
 
     @property
@@ -487,7 +487,7 @@ class Delegation(RequestCall, Generic[R]):
             raise SchemaMismatch(f"not a {SUBCONTRACTED}: {error}") from None
         if wrong := invalid("the payment to", told.payment, None, name_of(bidder)):
             raise wrong
-        self._subcontracts[bidder] = by, told.payment
+        self._subcontracts[bidder] = PeerId(by, told.by_epoch), told.payment
         return told.type, told.result
 
     def expire(self) -> None:

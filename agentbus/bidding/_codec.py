@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError, Message
 from .._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._serialization import full_name
+from ..peers import PeerId
 from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
 from ._award_rules import Bid, Ranked
 from ._contract_net import Terms, invalid
@@ -138,6 +139,7 @@ def rejection(number: int, price: float | None) -> Message:
     return Rejection(call=number) if price is None else Rejection(call=number, price=price)
 
 
-def subcontracted(result: Message, payment: float, by: str) -> Subcontracted:
+def subcontracted(result: Message, payment: float, by: PeerId) -> Subcontracted:
     """Encode a winner's reply for a job that a subcontractor has done."""
-    return Subcontracted(result=result.SerializeToString(), type=full_name(result), payment=payment, by=by)
+    body = result.SerializeToString()
+    return Subcontracted(result=body, type=full_name(result), payment=payment, by=by.name, by_epoch=by.epoch)

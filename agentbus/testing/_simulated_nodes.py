@@ -87,7 +87,7 @@ class NodeController:
         self.node = node = SimulatedNode(
             Process(self.name, self._life),
             around.broker,
-            self._restart_soon,
+            restart=self._restart_soon,
             agents=self._agents_of_this_life(),
             seed=around.derive(f"node {self.name} life {self._life}").getrandbits(64),
             clock=around.clock,

@@ -99,7 +99,9 @@ class SimulatedNode(Node):
         options: The options of `Node`.
     """
 
-    def __init__(self, process: Process, broker: MemoryBroker, restart: Callable[[], None], **options: Any) -> None:
+    def __init__(
+        self, process: Process, broker: MemoryBroker, *, restart: Callable[[], None] = lambda: None, **options: Any
+    ) -> None:
         self.process = process
         self._start_again = restart
         self.wire = SimulatedTransport(broker, process)

@@ -130,12 +130,13 @@ def test_an_award_to_an_agent_that_was_removed_is_refused_at_once() -> None:
 def test_a_busy_copy_subcontracts_to_another_copy_and_each_long_job_starts_once() -> None:
     async def scenario(sim: Simulation) -> None:
         log: list[str] = []
-        await taxis(sim, [1.0, 1.2, 1.4], log)
+        epochs = {node.name: node.epoch for node in await taxis(sim, [1.0, 1.2, 1.4], log)}
         buyer = await sim.node("buyer")
         jobs = (buyer.negotiate(Ride(takes_s=12.0), Trip, deadline_s=16.0, patience_s=inf) for _ in range(2))
         deals = await asyncio.gather(*jobs)
         assert sorted(deal.result.node for deal in deals) == ["n0", "n1"]
         assert log == ["start n0", "start n1"]
+        assert all(deal.winners[0].peer.epoch == epochs[deal.result.node] for deal in deals)
 
     Simulation(1).run(scenario)
 

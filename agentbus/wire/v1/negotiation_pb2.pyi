@@ -47,16 +47,18 @@ class Award(_message.Message):
     def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ..., payment: _Optional[float] = ..., agent: _Optional[str] = ..., patient: bool = ...) -> None: ...
 
 class Subcontracted(_message.Message):
-    __slots__ = ("result", "type", "payment", "by")
+    __slots__ = ("result", "type", "payment", "by", "by_epoch")
     RESULT_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     PAYMENT_FIELD_NUMBER: _ClassVar[int]
     BY_FIELD_NUMBER: _ClassVar[int]
+    BY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     result: bytes
     type: str
     payment: float
     by: str
-    def __init__(self, result: _Optional[bytes] = ..., type: _Optional[str] = ..., payment: _Optional[float] = ..., by: _Optional[str] = ...) -> None: ...
+    by_epoch: int
+    def __init__(self, result: _Optional[bytes] = ..., type: _Optional[str] = ..., payment: _Optional[float] = ..., by: _Optional[str] = ..., by_epoch: _Optional[int] = ...) -> None: ...
 
 class Rejection(_message.Message):
     __slots__ = ("call", "price")
