@@ -88,9 +88,9 @@ class Winner(Generic[R]):
         payment: The amount due to the winner. It depends on the price, the winner's weight (see `hybrid`), and what the
             winner saved by subcontracting.
         result: The result of the job.
-        peer: The name and epoch of the agent that did the job (see `by`). It identifies that agent even if several nodes
-            host agents with its name, so you can pass it to `Context.accuse`.
-            It is ignored when winners are compared.
+        peer: The name and epoch of the agent that did the job (see `by`). It identifies that agent even if several
+            nodes host agents with its name, so you can pass it to `Context.accuse`. It is ignored when winners are
+            compared.
     """
 
     agent: str

@@ -17,7 +17,6 @@ from google.protobuf.message import DecodeError, Message
 from .._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._serialization import full_name
-from ..peers import PeerId
 from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
 from ._award_rules import Bid, Ranked
 from ._contract_net import Terms, invalid
@@ -139,7 +138,7 @@ def rejection(number: int, price: float | None) -> Message:
     return Rejection(call=number) if price is None else Rejection(call=number, price=price)
 
 
-def subcontracted(result: Message, payment: float, by: PeerId) -> Subcontracted:
+def subcontracted(result: Message, payment: float, by: str, by_epoch: int = 0) -> Subcontracted:
     """Encode a winner's reply for a job that a subcontractor has done."""
     body = result.SerializeToString()
-    return Subcontracted(result=body, type=full_name(result), payment=payment, by=by.name, by_epoch=by.epoch)
+    return Subcontracted(result=body, type=full_name(result), payment=payment, by=by, by_epoch=by_epoch)

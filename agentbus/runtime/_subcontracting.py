@@ -198,7 +198,7 @@ class Subcontractor:
         payment = min(contract.payment, max(winner.payment, contract.payment - (1 - won.weight) * saved))
         self._note(won, "passed on", to=winner.agent, offered_as=deal.job, saved=saved, payment=payment)
         try:
-            answer(host, won.order, 0, subcontracted(winner.result, payment, winner.peer))
+            answer(host, won.order, 0, subcontracted(winner.result, payment, winner.peer.name, winner.peer.epoch))
         except SchemaMismatch as error:
             answer(host, won.order, 0, error)
 
