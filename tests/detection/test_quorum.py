@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 from hypothesis import given, settings
@@ -77,6 +78,17 @@ def quorum(me: int = 0, config: VerdictConfig = F3, view: Everybody | None = Non
 
 
 # -- single steps ------------------------------------------------------------------------------------------------------
+
+
+def test_workers_of_a_node_share_one_vote_and_have_none_on_their_own_node() -> None:
+    view = Everybody()
+    workers = [Witness(PeerId("detection", 1000 + n), f"n-{1 + n // 2}--worker{1 + n % 2}") for n in range(4)]
+    view.peers += [Peer(id=each.id, node=each.node) for each in workers]
+    machine = quorum(config=VerdictConfig(faulty=1), view=view)
+    for each in workers:  # two workers of the accused node, and two of n-2
+        assert convicted(machine.handle(replace(vote(0, case(1)), by=each), 0.0)) == []
+    (verdict,) = convicted(machine.handle(vote(3, case(1)), 0.0))
+    assert verdict.witnesses == ("n-2", "n-3")
 
 
 def test_f_voices_decide_nothing_and_one_more_does() -> None:

@@ -139,6 +139,8 @@ def test_one_vote_an_identity_and_none_for_names() -> None:
     assert electorate.count([one, two, three, STRANGER.key]) == 2
     assert electorate.votes("n1", one)
     assert not electorate.votes("n1", two)
+    assert electorate.votes("n1--worker2", one)
+    assert not electorate.votes("n1--worker2", two)
     assert not electorate.votes("n3")
     assert not electorate.votes("nobody")
     assert electorate.seat(three) == electorate.seat_of("n3")

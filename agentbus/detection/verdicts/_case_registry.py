@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from math import inf
 
+from ..._subjects import node_of
 from ...peers import PeerId
 from ._config import VerdictConfig
 from ._model import Case, Finding, Vote, Witness
@@ -44,8 +45,10 @@ class CaseState:
         known = self.numbers.get(vote.by.id, -1)
         self.numbers[vote.by.id] = max(known, vote.number)
         side = self.confirmed if vote.finding is Finding.CONFIRMED else self.denied
-        new = vote.by.node not in side
-        side[vote.by.node] = None
+        voter = node_of(vote.by.node)  # The workers of a node share one vote.
+        new = voter not in side and voter != node_of(vote.case.node)
+        if new:
+            side[voter] = None
         if vote.accuses and vote.finding is Finding.CONFIRMED and vote.by not in self.authors:
             self.authors[vote.by] = False
             new = True

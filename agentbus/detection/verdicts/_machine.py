@@ -10,6 +10,7 @@ With at most f lying nodes, these invariants hold:
   from their author and denied them.
 * Votes only accumulate. Nodes that have received the same votes, in any order, reach the same verdicts.
 * A node has one vote per side. It cannot vote on its own agents, or while it is not considered alive in that epoch.
+  All worker processes of a node count as that node.
 * Memory is bounded in size and time.
 """
 
@@ -20,6 +21,7 @@ from math import inf
 
 from agentbus._backoff import backoff_s
 
+from ..._subjects import node_of
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
 from .._live_agent_cache import LiveAgents
@@ -241,7 +243,7 @@ class Quorum:
             track.decided = True
             self._convict(case.kind, case.accused, case.node, case.evidence, track.confirmed)
         for author, counted in track.authors.items():
-            against = frozenset(track.denied) - {author.node}
+            against = frozenset(track.denied) - {node_of(author.node)}
             if counted or len(against) < quorum:
                 continue
             track.decided = True

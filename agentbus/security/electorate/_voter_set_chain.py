@@ -92,8 +92,11 @@ class Electorate:
         return self._by_node.get(node_of(node))
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Return whether a node has a vote. If `key` is given, the node must also have this key."""
-        seat = self._by_node.get(node)
+        """Return whether a node has a vote. If `key` is given, the node must also have this key.
+
+        The worker processes of a node share its vote, so count their votes only once.
+        """
+        seat = self.seat_of(node)
         return seat is not None and seat.votes and (key is None or key == seat.key)
 
     @property
