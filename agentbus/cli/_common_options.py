@@ -74,6 +74,25 @@ def again(arguments: Namespace, *words: str) -> str:
     return shell_command("agentbus", *words, *arguments.link)
 
 
+def add_heal_names(parser: ArgumentParser) -> None:
+    """Add ``--heal`` to a command that has ``--agent``. `agent_names` combines the two options."""
+    parser.add_argument(
+        "--heal",
+        action="store_true",
+        help="also allow the agents that self-healing needs: membership, detection and healer",
+    )
+
+
+def agent_names(arguments: Namespace) -> tuple[str, ...]:
+    """Return the agents that ``--agent`` and ``--heal`` name."""
+    names = tuple[str, ...](arguments.agent)
+    if not arguments.heal or "*" in names:
+        return names
+    from agentbus._healing_services import SERVICE_NAMES
+
+    return (*names, *(name for name in SERVICE_NAMES if name not in names))
+
+
 def add_types(parser: ArgumentParser) -> None:
     """Add ``--import``, ``--descriptors`` and ``--proto``, which load message types."""
     parser.add_argument(

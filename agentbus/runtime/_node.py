@@ -105,6 +105,7 @@ class Node(Speaker):
 
     Raises:
         ConfigurationError: an argument is invalid.
+        Unauthorized: `healing` is set, but the identity was not enrolled with ``--heal``.
     """
 
     # CPython calls methods faster if the object has at most 30 attributes outside its slots.
@@ -182,7 +183,7 @@ class Node(Speaker):
         )
         self.connections = 0
         self._agents = agents
-        self._services = {} if healing is False else upward.healing_services(healing, self._restart)
+        self._services = {} if healing is False else upward.healing_services(healing, self._restart, identity)
         self._extensions: list[NodeExtension] = []
         self._log: upward.FilteringBoundLogger | None = None
         self._course = NodeState(self.name, self._stop)

@@ -99,6 +99,25 @@ def test_a_node_is_enrolled_for_a_job_of_the_realms(
     assert "no job 'nope'" in failure(capsys, "identity", "enroll", path, *words, "--job", "nope")
 
 
+@pytest.mark.parametrize(
+    ("given", "allowed"),
+    [(["cab", "healer"], ["cab", "healer", "membership", "detection"]), (["*"], ["*"])],
+)
+def test_heal_adds_the_services_to_an_enrolment_a_request_and_a_token(
+    realm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], given: list[str], allowed: list[str]
+) -> None:
+    identity = str(tmp_path / "north.id")
+    for command in (
+        ["identity", "enroll", identity, "--realm-dir", realm],
+        ["identity", "request", str(tmp_path / "request"), "--key", identity, "--joiner", f"{realm}/joiner.id"],
+        ["realm", "token", realm, str(tmp_path / "token")],
+    ):
+        assert main([*command, "--node", "north", *(f"--agent={name}" for name in given), "--heal", "--json"]) == 0
+        assert told(capsys)["agents"] == allowed
+    words = ["identity", "enroll", identity, "--joiner", f"{realm}/joiner.id", "--token", str(tmp_path / "token")]
+    assert "Pass it to 'agentbus identity request'" in failure(capsys, *words, "--heal", status=2)
+
+
 def test_a_key_is_made_shown_and_enrolled_by_hand(
     realm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

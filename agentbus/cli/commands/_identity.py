@@ -25,7 +25,7 @@ from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 
-from .._common_options import Subcommand, add_subcommands, tell, whole_seconds
+from .._common_options import Subcommand, add_heal_names, add_subcommands, agent_names, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
 from ._realm._server_sync import pushed, sites_waiting, take_over
@@ -148,6 +148,7 @@ def _wanted_words(parser: ArgumentParser, *, required: bool) -> None:
         help="an agent that the node may host; repeatable. '*' allows any agent, but is available only with "
         "'agentbus identity enroll --realm-dir'",
     )
+    add_heal_names(parser)
     parser.add_argument(
         "--job",
         action="append",
@@ -298,6 +299,11 @@ def _enroll(arguments: Namespace) -> int:
         raise UsageError("give exactly one of --node, --request and --token")
     if arguments.node is None and (arguments.role or arguments.agent or arguments.job):
         raise UsageError("--role, --agent and --job cannot be combined with --request or --token")
+    if arguments.node is None and arguments.heal:
+        raise UsageError(
+            "--heal cannot be combined with --request or --token. Pass it to 'agentbus identity request' or "
+            "'agentbus realm token' instead"
+        )
     pending = arguments.file.with_name(f"{arguments.file.name}.key")
     pair = KeyPair.load(arguments.key) if arguments.key else KeyPair.from_environment()
     made_here = pair is None
@@ -354,7 +360,7 @@ def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
         key=pair.key,
         node=arguments.node,
         role=arguments.role or "agent",
-        names=tuple(arguments.agent),
+        names=agent_names(arguments),
         jobs=tuple(arguments.job),
     )
 

@@ -14,7 +14,16 @@ from time import time
 from agentbus.errors import AgentBusError
 from agentbus.observability._log_setup import configure as configure_logs
 
-from ..._common_options import Subcommand, add_subcommands, count, port, tell, whole_seconds
+from ..._common_options import (
+    Subcommand,
+    add_heal_names,
+    add_subcommands,
+    agent_names,
+    count,
+    port,
+    tell,
+    whole_seconds,
+)
 from ..._error_output import UsageError
 from ..._output import note
 from . import _change
@@ -239,6 +248,7 @@ def _token_words(parser: ArgumentParser) -> None:
         metavar="NAME",
         help="an agent that the node may host, or '*' for any agent; repeatable",
     )
+    add_heal_names(parser)
     parser.add_argument(
         "--job",
         action="append",
@@ -266,7 +276,7 @@ def _token(arguments: Namespace) -> int:
         arguments.file,
         node=arguments.node,
         role=arguments.role,
-        names=tuple(arguments.agent),
+        names=agent_names(arguments),
         jobs=tuple(arguments.job),
         until_s=time() + arguments.valid,
     )
