@@ -7,17 +7,18 @@ which the other nodes count its faults.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NoReturn
 
 from .._backoff import backoff_s
 from ..errors import AgentStopped
 from ..observability._loggers import get_logger
+from ._shutdown_signals import on_signal
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
 HEALTHY_S = 600.0
@@ -41,14 +42,27 @@ class RestartPauses:
         return backoff_s(self.restarts - 1, FIRST_PAUSE_S, MAX_PAUSE_S)
 
 
-def _working_directory() -> str:
+def _first_directory() -> str:
+    """Return the directory in which the process started.
+
+    The program may have left that directory before it imported this module. But at its start, Python has joined the
+    directory to the relative path of a script, and has put the directory at the front of `sys.path` for ``-m``.
+    """
+    main = sys.modules.get("__main__")
+    file: str = getattr(main, "__file__", None) or ""
+    module: str = getattr(getattr(main, "__spec__", None), "name", "")
+    if not module and sys.argv and file.endswith(script := os.sep + sys.argv[0]):
+        return file.removesuffix(script) or os.sep
+    with_m = module not in ("", "__main__") and not sys.flags.safe_path  # A folder or zip file runs as `__main__`.
+    if with_m and sys.path and file == os.path.join(sys.path[0], *module.split(".")) + ".py":
+        return sys.path[0]
     try:
         return os.getcwd()
     except OSError:
         return os.curdir
 
 
-_FIRST_DIRECTORY = _working_directory()
+_FIRST_DIRECTORY = _first_directory()
 """The command line may contain relative paths, and the program may change its directory later."""
 
 
@@ -70,19 +84,32 @@ class ProcessRestart:
         """Whether the command line can start the program again. It cannot if the program came from standard input."""
         return sys.argv[0] not in ("", "-") and bool(sys.executable)
 
-    def restart(self, node: str, error: Exception) -> NoReturn:
-        """Wait, and then replace this process with a new run of its program."""
-        pause_s = self._pauses.next_s(time.monotonic() - self._began_s)
-        get_logger("agentbus", node=node).warning("the program restarts", why=str(error), in_s=pause_s)
+    def restart(self, node: str, error: Exception) -> None:
+        """Wait, and then replace this process with a new run of its program. Returns only after SIGTERM or SIGINT."""
+        if not asyncio.run(self._pause(node, error)):
+            return
         logging.shutdown()
         for stream in (sys.stdout, sys.stderr):
             with suppress(AttributeError, OSError, ValueError):  # the stream is missing or closed
                 stream.flush()
-        try:
-            time.sleep(pause_s)
-        except KeyboardInterrupt:
-            sys.exit(0)
         os.environ[_VARIABLE] = f"{self._pauses.restarts}:{node}"
         with suppress(OSError):
             os.chdir(_FIRST_DIRECTORY)
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+    async def _pause(self, node: str, error: Exception) -> bool:
+        """Wait before a restart, and return False if a signal ends the wait.
+
+        The default action of SIGTERM would not be enough. The program may have its own handler, and the first process
+        of a container ignores a signal without a handler.
+        """
+        pause_s, signalled = self._pauses.next_s(time.monotonic() - self._began_s), asyncio.Event()
+        unregister = on_signal(signalled.set)
+        try:
+            get_logger("agentbus", node=node).warning("the program restarts", why=str(error), in_s=pause_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await signalled.wait()
+        finally:
+            unregister()
+        return not signalled.is_set()

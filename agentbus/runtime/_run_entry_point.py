@@ -75,9 +75,9 @@ def run(
         on_best_loop(main())
     except (AgentStopped, NotConnected, ServerFailed, StorageFailed) as error:
         # A restarted program has started before, so an outage during its start must not end it for good.
-        if healing and restarts.possible and (isinstance(error, RestartRequested) or restarts.node):
-            restarts.restart(name or "", error)
-        raise
+        if not (healing and restarts.possible and (isinstance(error, RestartRequested) or restarts.node)):
+            raise
+        restarts.restart(name or "", error)
 
 
 def _log_agents(node: Node, options: str) -> None:

@@ -1,0 +1,90 @@
+"""``run(..., healing=True)`` restarts its program with `os.execv`. Each test needs a new interpreter for that."""
+
+from __future__ import annotations
+
+import json
+import signal
+
+import pytest
+
+from tests.cli.commands import end, environment, line, line_with, python
+
+pytestmark = pytest.mark.slow
+
+PROGRAM = """
+import json, os, signal, sys
+
+here = os.path.dirname(os.path.abspath(__file__))
+os.chdir(os.path.join(here, "elsewhere"))  # before agentbus can record the directory
+
+from agentbus import Agent, Supervision, every, on_start, run
+
+signal.signal(signal.SIGTERM, lambda *_: print("own handler"))
+
+
+def ordered(name):
+    try:
+        os.unlink(os.path.join(here, name))
+    except FileNotFoundError:
+        return False
+    return True
+
+
+class Cab(Agent):
+    supervision = Supervision(max_restarts=0)
+
+    @on_start
+    async def begin(self, ctx):
+        if ordered("outage"):
+            raise ConnectionError("the database is down")
+        print(json.dumps([ctx.node, os.getpid(), sys.argv[1:], ctx.epoch]), flush=True)
+
+    @every(0.01)
+    async def drive(self, ctx):
+        if ordered("fail"):
+            raise RuntimeError("flat tyre")
+
+
+run(Cab(), url="memory://", healing=True)
+print("returned")
+"""
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (tmp_path / "prog.py").write_text(PROGRAM)
+    (tmp_path / "elsewhere").mkdir()
+    return tmp_path
+
+
+@pytest.mark.parametrize("words", [("prog.py",), ("-m", "prog")])
+async def test_restart_keeps_the_name_the_pid_and_the_arguments_after_chdir(folder, words):
+    async with python(*words, "two words", cwd=folder) as process:
+        *first, first_epoch = json.loads(await line(process.stdout))
+        (folder / "fail").touch()
+        *second, second_epoch = json.loads(await line(process.stdout))
+        assert second == first == [first[0], process.pid, ["two words"]]
+        assert second_epoch > first_epoch
+        assert (await end(process, signal.SIGINT)).status == 0
+
+
+async def test_restart_is_repeated_with_a_longer_pause_if_the_start_fails(folder):
+    async with python("./prog.py", cwd=folder) as process:
+        node, *_ = json.loads(await line(process.stdout))
+        (folder / "outage").touch()
+        (folder / "fail").touch()
+        restarts = [json.loads(await line_with(process.stderr, "the program restarts")) for _ in range(2)]
+        assert [(entry["node"], entry["in_s"]) for entry in restarts] == [(node, 0.5), (node, 1.0)]
+        assert "the database is down" in restarts[1]["why"]
+
+
+@pytest.mark.parametrize(
+    ("number", "out"), [(signal.SIGTERM, "own handler\nreturned\n"), (signal.SIGINT, "returned\n")]
+)
+async def test_signal_during_the_pause_makes_run_return(folder, number, out):
+    async with python("prog.py", cwd=folder, env=environment(AGENTBUS_RESTARTED="20:cab")) as process:
+        await line(process.stdout)
+        (folder / "fail").touch()
+        assert json.loads(await line_with(process.stderr, "the program restarts"))["in_s"] == 60
+        ended = await end(process, number)
+    assert (ended.status, ended.out) == (0, out)
