@@ -28,12 +28,14 @@ MAX_CONNECTIONS = 256
 RouteHandler = Callable[[Request], Awaitable[Response]]
 
 
-def monitor_server(host: str, port: int, metrics: RouteHandler, readiness: RouteHandler) -> WebServer:
+async def _alive(_: Request) -> Response:
+    return PlainTextResponse("ok\n")
+
+
+def monitor_server(
+    host: str, port: int, metrics: RouteHandler, readiness: RouteHandler, health: RouteHandler = _alive
+) -> WebServer:
     """Creates the server for the three routes."""
-
-    async def health(_: Request) -> Response:
-        return PlainTextResponse("ok\n")
-
     routes = [Route("/metrics", metrics), Route("/healthz", health), Route("/readyz", readiness)]
     # On loopback, the check of `Host` keeps web pages out. On other addresses, scrapers use any name of the host.
     app = web_app(routes, host=host) if is_loopback(host) else Starlette(routes=routes)

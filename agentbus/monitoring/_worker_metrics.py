@@ -7,7 +7,8 @@ then report a burst.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
 from typing import Any, Protocol
 
 from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, REGISTRY, generate_latest
@@ -68,6 +69,11 @@ class MonitoredWorkers(Protocol):
         """How often each worker was restarted."""
         ...
 
+    @property
+    def must_answer(self) -> list[int]:
+        """The workers of which one must answer a liveness probe. It is empty while a worker is starting."""
+        ...
+
     async def status_of(self, number: int, *, with_metrics: bool) -> Status | None:
         """Return the result of a worker's `WorkerMetrics.status`, or None if the worker does not answer."""
         ...
@@ -96,28 +102,41 @@ class _PoolCollector:
 
 
 def pool_server(workers: MonitoredWorkers, host: str, port: int) -> WebServer:
-    """Create the server for the routes of `Monitor`. After the start, one ready worker is enough for ``/readyz``."""
+    """Create the server for the routes of `Monitor`.
 
-    def ask(*, with_metrics: bool) -> list[asyncio.Task[Status | None]]:
-        numbers = range(1, len(workers.restarts) + 1)
-        return [asyncio.create_task(workers.status_of(number, with_metrics=with_metrics)) for number in numbers]
+    After the start, one ready worker is enough for ``/readyz``, and one worker that answers is enough for ``/healthz``.
+    """
+    everyone = range(1, len(workers.restarts) + 1)
 
     async def metrics(_: Request) -> Response:
-        statuses = await asyncio.gather(*ask(with_metrics=True))
+        statuses = await asyncio.gather(*(workers.status_of(number, with_metrics=True) for number in everyone))
         body = generate_latest(_PoolCollector(statuses, workers.restarts))
         return Response(body, media_type=CONTENT_TYPE_PLAIN_0_0_4)
 
     async def readiness(_: Request) -> Response:
-        if reason := workers.not_ready:
-            return PlainTextResponse(f"{reason}\n", 503)
-        queries, reason = ask(with_metrics=False), "no worker answers"
-        try:
-            for query in asyncio.as_completed(queries):
-                if (status := await query) is not None and not (reason := status["not_ready"]):
-                    break
-        finally:
-            for each in queries:
-                each.cancel()
-        return PlainTextResponse(f"{reason or 'ok'}\n", 503 if reason else 200)
+        return _probe_response(workers.not_ready or await _problem(workers, everyone, itemgetter("not_ready")))
 
-    return monitor_server(host, port, metrics, readiness)
+    async def health(_: Request) -> Response:
+        problem = await _problem(workers, workers.must_answer, lambda _: "")
+        # A worker that has died meanwhile does not answer either, but the parent is already replacing it.
+        return _probe_response(problem if workers.must_answer else "")
+
+    return monitor_server(host, port, metrics, readiness, health)
+
+
+async def _problem(workers: MonitoredWorkers, numbers: Sequence[int], problem_of: Callable[[Status], str]) -> str:
+    """Return an empty string as soon as one of the workers answers without a problem, and otherwise a problem."""
+    queries = [asyncio.create_task(workers.status_of(number, with_metrics=False)) for number in numbers]
+    problem = "no worker answers" if queries else ""
+    try:
+        for query in asyncio.as_completed(queries):
+            if (status := await query) is not None and not (problem := problem_of(status)):
+                break
+    finally:
+        for each in queries:
+            each.cancel()
+    return problem
+
+
+def _probe_response(problem: str) -> Response:
+    return PlainTextResponse(f"{problem or 'ok'}\n", 503 if problem else 200)

@@ -6,6 +6,8 @@ import asyncio
 import os
 import re
 import signal
+from argparse import Namespace
+from urllib.error import HTTPError
 
 import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
@@ -13,7 +15,8 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Node
 from agentbus._subjects import node_of, worker_name, worker_number
 from agentbus.cli._error_output import UsageError
-from agentbus.cli._supervisor._worker import refuse_singletons
+from agentbus.cli._supervisor._worker import check_agents
+from agentbus.detection import Detection
 from agentbus.ledger import Ledger
 from agentbus.storage.checkpoints import CheckpointedAgent
 from agentbus.storage.leases import Holder
@@ -149,10 +152,47 @@ async def test_singleton_is_refused_once_with_the_remedy(shop):
     assert (ended.status, ended.err.count("Run it in a process of its own")) == (2, 1), ended.err
 
 
-@pytest.mark.parametrize("kind", [CheckpointedAgent, Ledger])
-def test_singletons_are_marked(kind):
-    with pytest.raises(UsageError, match=f"{kind.__name__}. must exist only once, because"):
-        refuse_singletons({"one": kind})
+@pytest.mark.parametrize(
+    ("kind", "remedy"),
+    [(CheckpointedAgent, "set `singleton = True`"), (Ledger, "without --workers$"), (Detection, "with --heal$")],
+)
+def test_refusal_of_several_workers_names_only_remedies_that_work(kind, remedy):
+    with pytest.raises(UsageError, match=f"{kind.__name__}. must exist only once, because .* {remedy}"):
+        check_agents(Namespace(heal=False, workers=2), {"one": kind})
+
+
+@pytest.mark.parametrize("kind", [CheckpointedAgent, Ledger, Detection])
+def test_single_worker_accepts_any_agent(kind):
+    check_agents(Namespace(heal=False, workers=1), {"one": kind})
+
+
+def test_several_workers_accept_a_singleton_only_if_the_attribute_is_true():
+    class Till(CheckpointedAgent):
+        singleton = True
+
+    class Other(CheckpointedAgent):
+        singleton = "yes"
+
+    check_agents(Namespace(heal=True, workers=2), {"till": Till})
+    with pytest.raises(UsageError, match="must exist only once"):
+        check_agents(Namespace(heal=True, workers=2), {"other": Other})
+
+
+@pytest.mark.slow
+async def test_liveness_probe_fails_only_when_all_workers_hang_and_none_is_killed(shop, server, realm):
+    words = ("shop:Shop", "--workers", "2", "--monitor", "0", "--url", server.url, "--realm", realm)
+    async with command(*words, cwd=shop) as running:
+        pids = await running.workers()
+        url = running.logged("monitor listening")[0]["metrics"].replace("metrics", "healthz")
+        os.kill(pids[1], signal.SIGSTOP)
+        assert await fetch(url) == "ok\n"
+        os.kill(pids[2], signal.SIGSTOP)
+        with pytest.raises(HTTPError, match="503") as failed:
+            await fetch(url)
+        failed.value.close()
+        os.kill(pids[1], signal.SIGCONT)
+        assert await fetch(url) == "ok\n"
+        assert not running.logged("worker died")
 
 
 @pytest.mark.parametrize(

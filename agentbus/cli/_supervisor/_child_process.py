@@ -13,6 +13,7 @@ import sys
 from argparse import Namespace
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ RELOAD_STOP_S = 5.0
 """Seconds beyond the drain time after which a reload kills a process, for example because a handler never returns."""
 
 
-def run_arguments(arguments: Namespace, *, node_name: str | None, workers: int | None) -> list[str]:
+def run_arguments(arguments: Namespace, *, node_name: str | None) -> list[str]:
     """Return the arguments of ``agentbus run`` for a child. The child never reloads."""
     options = {
         "url": arguments.url,
@@ -35,15 +36,26 @@ def run_arguments(arguments: Namespace, *, node_name: str | None, workers: int |
         "monitor": arguments.monitor and "{}:{}".format(*arguments.monitor),
         "log-level": arguments.log_level,
         "log-format": arguments.log_format,
-        "workers": workers,
+        "workers": arguments.workers,
+        "heal-with": arguments.heal_with,
+        "hang-timeout": arguments.hang_timeout,
     }
     return [
         *(f"--{name}={value}" for name, value in options.items() if value is not None),
         *(f"--name={name}" for name in arguments.name),
         *(f"--set={setting}" for setting in arguments.set),
-        *(f"--{flag}" for flag in ("json", "debug") if getattr(arguments, flag)),
+        *(f"--{flag}" for flag in ("heal", "json", "debug") if getattr(arguments, flag)),
         *arguments.agents,
     ]
+
+
+def is_whole_node(arguments: Namespace) -> bool:
+    """Whether the only worker stands for the whole node, as with ``--heal`` without ``--workers``.
+
+    Such a worker has the node's own name, and renews the identity itself. Other nodes can then learn from the broker
+    that the worker has died, which is impossible for workers that share an identity.
+    """
+    return arguments.heal and not arguments.workers
 
 
 class SupervisedProcess:
@@ -58,18 +70,32 @@ class SupervisedProcess:
     ) -> None:
         self.pid = process.pid
         self.wait = process.wait
-        self._reader, self._writer, self._replies = reader, writer, replies
+        self._process, self._reader, self._writer, self._replies = process, reader, writer, replies
+        self._ids = count()
+        self._queries: dict[int, asyncio.Future[dict[str, Any]]] = {}
 
     async def receive(self) -> dict[str, Any] | None:
-        """Return the child's next message, or None if the child has ended."""
+        """Return the child's next message, or None if the child has ended. Answers to `ask` are handled meanwhile."""
         with suppress(OSError, asyncio.IncompleteReadError):
-            return json.loads(await self._reader.readuntil())
+            while "id" in (message := json.loads(await self._reader.readuntil())):
+                if (query := self._queries.get(message["id"])) is not None and not query.done():
+                    query.set_result(message)
+            return message
         return None
 
-    def send(self, **message: Any) -> None:
-        """Send a message, unless the child has ended."""
+    def ask(self, **query: Any) -> asyncio.Future[dict[str, Any]]:
+        """Send a query, and return the future of its answer. Cancel the future if the answer does not come."""
+        key = next(self._ids)
+        answer = self._queries[key] = asyncio.get_running_loop().create_future()
+        answer.add_done_callback(lambda _: self._queries.pop(key))
         if not self._writer.is_closing():
-            self._writer.write(json.dumps(message).encode() + b"\n")
+            self._writer.write(json.dumps({"id": key, **query}).encode() + b"\n")
+        return answer
+
+    def kill(self) -> None:
+        """Send SIGKILL, unless the child has ended."""
+        with suppress(ProcessLookupError):
+            self._process.kill()
 
     def reply(self, sockets: Sequence[socket.socket] = (), **message: Any) -> None:
         """Answer a call of `ParentLink.call`. The child gets its own copy of each socket."""

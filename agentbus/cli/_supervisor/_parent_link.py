@@ -41,11 +41,12 @@ class ParentLink:
         self._lines.set_inheritable(False)
         self._replies.set_inheritable(False)
         self._drain_s = drain_s
+        self._sending = threading.Lock()
         threading.Thread(target=self._read, name="agentbus: parent", daemon=True).start()
 
     def send(self, **message: Any) -> None:
-        """Send a message, unless the parent has ended."""
-        with suppress(OSError):
+        """Send a message, unless the parent has ended. Any thread may call this."""
+        with self._sending, suppress(OSError):
             self._lines.sendall(json.dumps(message).encode() + b"\n")
 
     def call(self, **message: Any) -> tuple[dict[str, Any], list[socket.socket]]:

@@ -57,10 +57,11 @@ async def reload_until_stopped(arguments: Namespace) -> None:
 
 
 async def _reload(arguments: Namespace) -> None:
-    log, paths = get_logger("agentbus.reload"), watched_paths(arguments.agents)
-    words = run_arguments(arguments, node_name=arguments.node_name, workers=arguments.workers)
+    log = get_logger("agentbus.reload")
+    paths = watched_paths([*arguments.agents, *filter(None, [arguments.heal_with])])
+    words = run_arguments(arguments, node_name=arguments.node_name)
     # The parent of workers needs time to kill them. If it died first, they would keep their ports and names.
-    stop_s = arguments.drain + RELOAD_STOP_S * (3 if arguments.workers else 1)
+    stop_s = arguments.drain + RELOAD_STOP_S * (3 if arguments.workers or arguments.heal else 1)
     stop = asyncio.Event()
     watcher = awatch(*paths, watch_filter=_SourceFilter(paths), ignore_permission_denied=True, stop_event=stop)
     async with aclosing(watcher):

@@ -1,4 +1,4 @@
-"""One worker process, which hosts its own copy of the agents on a node with the name ``NODE--workerN``."""
+"""One worker process, which hosts its own copy of the agents on its own node."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import signal
 import socket
 import sys
+import threading
+import traceback
 from argparse import Namespace
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -13,38 +15,79 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus._shared_listeners import SharedListeners
 from agentbus._subjects import worker_number
-from agentbus.agents._agent import Agent
+from agentbus.agents._agent import Agent, is_singleton
 from agentbus.errors import AgentBusError, Closed, ConfigurationError
 from agentbus.runtime._node import Node
+from agentbus.runtime._process_restart import RestartRequested
 from agentbus.runtime._run_entry_point import host, on_best_loop
 from agentbus.runtime._shutdown_signals import on_signal
 
 from .._error_output import UsageError
+from ._child_process import is_whole_node
 from ._parent_link import ParentLink
 
 if TYPE_CHECKING:
+    from agentbus.healing import Healing
     from agentbus.monitoring._worker_metrics import WorkerMetrics
 
 SIGNALLED = 128 + signal.SIGTERM
 """The exit status after a stop signal. With status 0, the agents have finished, and the worker is not restarted."""
+STACK_FRAMES = 12
+"""The number of innermost frames that a hung worker reports."""
+
+
+def check_agents(arguments: Namespace, named: Mapping[str, type[Agent] | Agent]) -> None:
+    """Raise `UsageError` for the first agent that cannot run with these options."""
+    if arguments.heal:
+        _refuse_services(named)
+    if (arguments.workers or 1) > 1:
+        refuse_singletons(named)
+
+
+def _refuse_services(named: Mapping[str, type[Agent] | Agent]) -> None:
+    from agentbus._healing_services import SERVICE_NAMES
+
+    for name, target in named.items():
+        if target.__agentbus_service__:
+            raise UsageError(
+                f"--heal already hosts membership, detection and a healer. Remove {_called(name, target)}, or remove "
+                "--heal and host all three services yourself"
+            )
+        if name in SERVICE_NAMES:
+            raise UsageError(f"--heal needs the name of {_called(name, target)}. Choose another name with --name")
 
 
 def refuse_singletons(named: Mapping[str, type[Agent] | Agent]) -> None:
-    """Raise `UsageError` for the first agent that must exist only once."""
+    """Raise `UsageError` for the first agent that must exist only once, and whose copies would not stand by."""
     for name, target in named.items():
-        if reason := target.__agentbus_singleton__:
-            kind = (target if isinstance(target, type) else type(target)).__name__
-            called = f"agent {name!r} ({kind})" if name else kind
-            raise UsageError(
-                f"{called} must exist only once, because {reason}. Run it in a process of its own, without --workers"
-            )
+        if (reason := target.__agentbus_singleton__) and not is_singleton(target):
+            remedy = "Run it in a process of its own, without --workers"
+            if target.__agentbus_service__:
+                remedy += ", or replace the services of self-healing with --heal"
+            elif not target.__agentbus_no_failover__:
+                remedy += ", or set `singleton = True` in its class, so that the other workers stand by"
+            raise UsageError(f"{_called(name, target)} must exist only once, because {reason}. {remedy}")
 
 
-def run_worker(arguments: Namespace, parent: ParentLink, make_agents: Callable[[], dict[str, Agent]]) -> int:
+def _called(name: str, target: type[Agent] | Agent) -> str:
+    kind = (target if isinstance(target, type) else type(target)).__name__
+    return f"agent {name!r} ({kind})" if name else kind
+
+
+def run_worker(
+    arguments: Namespace,
+    parent: ParentLink,
+    make_agents: Callable[[], dict[str, Agent]],
+    find_healing: Callable[[], bool | Healing],
+) -> int:
     """Host the agents, and return the exit status."""
     try:
         agents, signals = make_agents(), list[bool]()
-        on_best_loop(_host(arguments, parent, agents, lambda: signals.append(True)))
+        on_best_loop(_host(arguments, parent, agents, find_healing(), lambda: signals.append(True)))
+    except RestartRequested as error:
+        with suppress(Closed):
+            parent.call(kind="restart", why=str(error))
+        return 1
     except (AgentBusError, ModuleNotFoundError):
         with suppress(Closed):
             if parent.call(kind="failed")[0]["report"]:  # All workers find the same mistake, and one reports it.
@@ -53,8 +96,23 @@ def run_worker(arguments: Namespace, parent: ParentLink, make_agents: Callable[[
     return SIGNALLED if signals else 0
 
 
+class _WorkerNode(Node):
+    """A node that reports its shutdown to the parent's watchdog, because `@on_stop` may block the event loop."""
+
+    watchdog: ParentLink | None = None
+
+    async def _stop(self) -> None:
+        if self.watchdog is not None:
+            self.watchdog.send(kind="stopping")
+        await super()._stop()
+
+
 async def _host(
-    arguments: Namespace, parent: ParentLink, agents: dict[str, Agent], signalled: Callable[[], None]
+    arguments: Namespace,
+    parent: ParentLink,
+    agents: dict[str, Agent],
+    healing: bool | Healing,
+    signalled: Callable[[], None],
 ) -> None:
     def listen(agent: str, host_name: str, port: int) -> list[socket.socket]:
         reply, sockets = parent.call(kind="listen", agent=agent, host=host_name, port=port)
@@ -63,20 +121,22 @@ async def _host(
         return sockets
 
     SharedListeners.source = listen
-    identity = None
-    if arguments.identity_file:
+    identity = arguments.identity
+    if identity is not None and not is_whole_node(arguments):
         from agentbus.security._worker_identity import WorkerIdentity
 
         identity = WorkerIdentity.follow(arguments.identity_file)
-    _report_metrics(parent, agents)
-    node = Node(
+    parent.on_message = _answering(parent, _replace_monitors(parent, agents))
+    node = _WorkerNode(
         arguments.url,
         realm=arguments.realm,
         name=arguments.node_name,
         identity=identity,
         agents=agents,
         drain_s=arguments.drain,
+        healing=healing,
     )
+    node.watchdog = parent if arguments.heal else None
 
     def started() -> None:
         if worker_number(node.name) == 1:
@@ -94,7 +154,7 @@ def _warn_of_keys(node: Node) -> None:
     """Workers start at the same moment, so they can miss one another in the usual check of ``key_scope``."""
     for name, cell in node.cells.items():
         for spec in cell.behaviors.rpc:
-            if spec.key is not None and spec.key_scope is None:
+            if spec.key is not None and spec.key_scope is None and not is_singleton(cell.agent):
                 text = (
                     'key= holds only within each worker. Write key_scope="realm" to apply it across all workers, or '
                     'key_scope="node" to silence this warning'
@@ -102,10 +162,10 @@ def _warn_of_keys(node: Node) -> None:
                 node.log.warning(text, agent=name, behavior=spec.name)
 
 
-def _report_metrics(parent: ParentLink, agents: dict[str, Agent]) -> None:
+def _replace_monitors(parent: ParentLink, agents: dict[str, Agent]) -> WorkerMetrics | None:
     """Replace each `Monitor`, because the parent serves its routes for all workers."""
     if "agentbus.monitoring._monitor" not in sys.modules:
-        return
+        return None
     from agentbus.monitoring._monitor import Monitor
     from agentbus.monitoring._worker_metrics import WorkerMetrics
 
@@ -116,18 +176,26 @@ def _report_metrics(parent: ParentLink, agents: dict[str, Agent]) -> None:
             raise ConfigurationError(reply["error"])
         monitor.url = reply["url"]
         del agents[name]
-    if monitors:
-        agents["(monitor)"] = metrics = WorkerMetrics()
-        parent.on_message = _answering(parent, metrics, asyncio.get_running_loop())
+    if not monitors:
+        return None
+    agents["(monitor)"] = metrics = WorkerMetrics()
+    return metrics
 
 
-def _answering(
-    parent: ParentLink, metrics: WorkerMetrics, loop: asyncio.AbstractEventLoop
-) -> Callable[[dict[str, Any]], None]:
+def _answering(parent: ParentLink, metrics: WorkerMetrics | None) -> Callable[[dict[str, Any]], None]:
+    """Return the handler of the parent's queries. Only a query for the stack is answered outside the event loop."""
+    loop, thread = asyncio.get_running_loop(), threading.get_ident()
+
     def answer(query: dict[str, Any]) -> None:
-        parent.send(kind="status", id=query["id"], **metrics.status(with_metrics=query["metrics"]))
+        status = {} if metrics is None else metrics.status(with_metrics=query["metrics"])
+        parent.send(kind="status", id=query["id"], **status)
 
     def receive(query: dict[str, Any]) -> None:
+        if "stack" in query:
+            frame = sys._current_frames().get(thread)  # pyright: ignore[reportPrivateUsage]
+            stack = traceback.format_stack(frame, STACK_FRAMES) if frame else ()
+            parent.send(kind="stack", id=query["id"], stack="".join(stack))
+            return
         with suppress(RuntimeError):  # The event loop has ended.
             loop.call_soon_threadsafe(answer, query)
 

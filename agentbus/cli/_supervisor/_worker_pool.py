@@ -1,8 +1,8 @@
 """The parent of the worker processes.
 
 A worker that fails before it has started for the first time ends the command, as a single process would end. A worker
-that dies later is restarted. The parent owns what must exist once: the listening sockets, the monitor's server and the
-renewal of the identity.
+that dies later is restarted. With ``--heal``, a worker is also restarted if its node asks for it, or if it hangs. The
+parent owns what must exist once: the listening sockets, the monitor's server and the renewal of a shared identity.
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ import signal
 import socket
 from argparse import Namespace
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass, field
-from itertools import count
+from dataclasses import dataclass
 from typing import Any
 
 from agentbus._backoff import backoff_s
@@ -24,11 +23,13 @@ from agentbus._subjects import check_name, worker_name
 from agentbus.errors import ConfigurationError
 from agentbus.observability._loggers import get_logger
 from agentbus.runtime._node_identity_interface import whose
+from agentbus.runtime._process_restart import RestartPauses
 from agentbus.runtime._run_entry_point import until_stopped
 
 from .._error_output import UsageError
 from .._output import record
-from ._child_process import RELOAD_STOP_S, SupervisedProcess, run_arguments, start_child
+from ._child_process import RELOAD_STOP_S, SupervisedProcess, is_whole_node, run_arguments, start_child
+from ._watchdog import WorkerState, stack_of, until_hung
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 HEALTHY_S = 60.0
@@ -49,20 +50,20 @@ class _WorkerSlot:
 
     Attributes:
         agents: The names of the agents, once a process has started them.
-        queries: The monitor's open queries, by id.
+        state: The phase of the current process. A worker that waits for its restart counts as starting.
+        restart_reason: Why the node of the last process asked for a restart, or an empty string if it did not.
     """
 
     number: int
     process: SupervisedProcess | None = None
     agents: list[str] | None = None
     restarts: int = 0
-    queries: dict[int, asyncio.Future[dict[str, Any]]] = field(
-        default_factory=dict[int, asyncio.Future[dict[str, Any]]]
-    )
+    state: WorkerState = "starting"
+    restart_reason: str = ""
 
 
 class WorkerPool:
-    """Runs the workers of one ``agentbus run --workers``.
+    """Runs the workers of one ``agentbus run --workers`` or ``agentbus run --heal``.
 
     Raises:
         UsageError: The URL names a broker that processes cannot share.
@@ -71,18 +72,18 @@ class WorkerPool:
 
     def __init__(self, arguments: Namespace) -> None:
         url: str = arguments.url or ("" if arguments.identity else os.environ.get("AGENTBUS_URL", ""))
-        if url.startswith("memory:"):
+        workers: int = arguments.workers or 1
+        if url.startswith("memory:") and workers > 1:
             raise UsageError("workers cannot share a memory:// broker. Use embedded:// or a nats:// URL")
         _, name = whose(arguments.identity, arguments.realm, arguments.node_name)
         self._arguments = arguments
         self._node = check_name(name or f"node-{os.getpid()}-{secrets.token_hex(4)}", "node")
-        self._slots = [_WorkerSlot(number) for number in range(1, arguments.workers + 1)]
+        self._slots = [_WorkerSlot(number) for number in range(1, workers + 1)]
         self._log = get_logger("agentbus.workers", realm=arguments.realm, node=self._node)
         self._resources = AsyncExitStack()
         self._listeners: dict[tuple[str, str, int], list[socket.socket]] = {}
         self._monitors: dict[tuple[str, int], str] = {}
         self._opening = asyncio.Lock()
-        self._ids = count()
         self._reporter: _WorkerSlot | None = None
         self._stopping = False
         self._status = 0
@@ -94,7 +95,7 @@ class WorkerPool:
 
     async def _run(self) -> None:
         async with self._resources:
-            if self._arguments.identity_file:
+            if self._arguments.identity_file and not is_whole_node(self._arguments):
                 from agentbus.security._worker_identity import renewing
 
                 await self._resources.enter_async_context(renewing(self._arguments.identity_file, self._arguments.url))
@@ -112,7 +113,7 @@ class WorkerPool:
 
     async def _keep_running(self, slot: _WorkerSlot) -> int:
         """Restart one worker until it has finished. Return the exit status for the command."""
-        loop, failures = asyncio.get_running_loop(), 0
+        loop, failures, pauses = asyncio.get_running_loop(), 0, RestartPauses()
         while True:
             began_s = loop.time()
             try:
@@ -122,32 +123,49 @@ class WorkerPool:
                 status = 1
             if status == 0:
                 self._log.info("worker finished", worker=slot.number)
+                slot.state = "finished"
                 return 0
-            if slot.agents is None and status not in ENDED_FROM_OUTSIDE:
+            if slot.agents is None and not slot.restart_reason and status not in ENDED_FROM_OUTSIDE:
                 if self._reporter not in (None, slot):
                     return 0  # Another worker is reporting the error, and its exit ends the command.
                 if status < 0:  # The worker could not report anything.
                     self._log.error("worker crashed at its start", worker=slot.number, why=signal.strsignal(-status))
                 return status if status > 0 else 128 - status
-            failures = 0 if loop.time() - began_s >= HEALTHY_S else failures
-            pause_s = backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S)
-            failures += 1
-            self._log.warning("worker died", worker=slot.number, status=status, restart_in_s=pause_s)
+            ran_s = loop.time() - began_s
+            failures = 0 if ran_s >= HEALTHY_S else failures
+            if slot.restart_reason:
+                pause_s = pauses.next_s(ran_s)
+                self._log.warning("worker restarts", worker=slot.number, why=slot.restart_reason, restart_in_s=pause_s)
+            else:
+                pause_s = backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S)
+                failures += 1
+                self._log.warning("worker died", worker=slot.number, status=status, restart_in_s=pause_s)
             await asyncio.sleep(pause_s)
             slot.restarts += 1
 
     async def _run_once(self, slot: _WorkerSlot) -> int:
-        arguments = self._arguments
-        words = run_arguments(arguments, node_name=worker_name(self._node, slot.number), workers=None)
+        arguments, slot.restart_reason = self._arguments, ""
+        name = self._node if is_whole_node(arguments) else worker_name(self._node, slot.number)
+        words = run_arguments(arguments, node_name=name)
         stop_s = arguments.drain + (RELOAD_STOP_S if arguments.parent else STOP_S)
         async with start_child("worker", words, stop_s=stop_s) as process:
             slot.process = process
-            serving = asyncio.create_task(self._serve(slot, process))
+            tasks = [asyncio.create_task(self._serve(slot, process))]
+            if arguments.heal:
+                tasks.append(asyncio.create_task(self._kill_if_hung(slot, process)))
             try:
                 return await process.wait()
             finally:
-                slot.process = None
-                serving.cancel()
+                slot.process, slot.state = None, "starting"
+                for task in tasks:
+                    task.cancel()
+
+    async def _kill_if_hung(self, slot: _WorkerSlot, process: SupervisedProcess) -> None:
+        hang_s, stop_s = self._arguments.hang_timeout, self._arguments.drain + STOP_S
+        why = await until_hung(process, lambda: slot.state, hang_s=hang_s, stop_s=stop_s)
+        stack = await stack_of(process)
+        self._log.error("worker hangs, and is killed", worker=slot.number, pid=process.pid, why=why, stack=stack)
+        process.kill()
 
     # -- messages of workers -------------------------------------------------------------------------------------------
 
@@ -156,6 +174,11 @@ class WorkerPool:
             match message["kind"]:
                 case "started":
                     self._started(slot, process, message["agents"])
+                case "stopping":
+                    slot.state = "stopping" if slot.state == "running" else slot.state
+                case "restart":
+                    slot.restart_reason = message["why"]
+                    process.reply()
                 case "failed":
                     if slot.agents is None:
                         self._reporter = self._reporter or slot
@@ -165,17 +188,14 @@ class WorkerPool:
                         process.reply(self._listen(message["agent"], message["host"], message["port"]), error="")
                     except (OSError, OverflowError) as error:
                         process.reply(error=str(error))
-                case "monitor":
+                case _:  # "monitor"
                     try:
                         process.reply(url=await self._monitor(message["host"], message["port"]), error="")
                     except ConfigurationError as error:
                         process.reply(error=str(error))
-                case _:
-                    if (query := slot.queries.get(message["id"])) is not None and not query.done():
-                        query.set_result(message)
 
     def _started(self, slot: _WorkerSlot, process: SupervisedProcess, agents: list[str]) -> None:
-        first, slot.agents = slot.agents is None, agents
+        first, slot.agents, slot.state = slot.agents is None, agents, "running"
         self._log.info("worker started", worker=slot.number, pid=process.pid)
         if first and self._arguments.json and not self.not_ready:
             record({"node": self._node, "realm": self._arguments.realm, "agents": agents, "workers": len(self._slots)})
@@ -213,17 +233,16 @@ class WorkerPool:
         """How often each worker was restarted."""
         return [slot.restarts for slot in self._slots]
 
+    @property
+    def must_answer(self) -> list[int]:
+        """The workers of which one must answer a liveness probe. It is empty while a worker is starting."""
+        slots = [slot for slot in self._slots if slot.state != "finished"]
+        return [] if any(slot.state == "starting" for slot in slots) else [slot.number for slot in slots]
+
     async def status_of(self, number: int, *, with_metrics: bool) -> dict[str, Any] | None:
         """Return a worker's answer (see `WorkerMetrics.status`), or None if it does not answer in time."""
-        slot, key = self._slots[number - 1], next(self._ids)
-        if slot.process is None:
-            return None
-        slot.queries[key] = asyncio.get_running_loop().create_future()
-        slot.process.send(id=key, metrics=with_metrics)
-        try:
+        if (process := self._slots[number - 1].process) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(STATUS_S):
-                    return await slot.queries[key]
-            return None
-        finally:
-            del slot.queries[key]
+                    return await process.ask(metrics=with_metrics)
+        return None

@@ -9,6 +9,9 @@ only to the agent called NAME. VALUE is parsed as JSON if possible, and is other
 With --workers N, the command starts N worker processes, each with its own copy of the agents. Requests, durable events
 and the events of queue groups are divided among these workers. Each worker runs its own timers, receives its own copy
 of all other events, and has its own state in memory.
+
+With --heal, the node also hosts the services of self-healing, and runs in a child process. The command starts that
+process again if it crashes, hangs, or must restart because of a faulty agent.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
 
 from agentbus._subjects import check_name
 from agentbus._validation import signature_of
@@ -36,10 +40,14 @@ from .._error_output import UsageError
 from .._output import record
 from .._user_module_imports import check_here, import_here, module_of
 
+if TYPE_CHECKING:
+    from agentbus.healing import Healing
+
 LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}
 DRAIN_S = 5.0
 """The default of `Node`."""
+HANG_S = 10.0
 MAX_WORKERS = 256
 
 Check = Callable[[Mapping[str, type[Agent] | Agent]], None]
@@ -76,6 +84,22 @@ def configure(parser: ArgumentParser) -> None:
         "--workers", type=_workers, metavar="N", help="run the agents in N processes, and restart a process that dies"
     )
     parser.add_argument(
+        "--heal",
+        action="store_true",
+        help="turn on self-healing: take work away from faulty agents, and restart a process that fails or hangs",
+    )
+    parser.add_argument(
+        "--heal-with",
+        metavar="MODULE:SETTINGS",
+        help="like --heal, but with the settings in this agentbus.healing.Healing object",
+    )
+    parser.add_argument(
+        "--hang-timeout",
+        type=seconds,
+        metavar="TIME",
+        help=f"with --heal: kill and restart a process whose event loop is blocked this long (default: {HANG_S:g} s)",
+    )
+    parser.add_argument(
         "--reload", action="store_true", help="restart the agents when a Python file changes; meant for development"
     )
     parser.add_argument("--parent", help=SUPPRESS)  # See `_supervisor`.
@@ -107,25 +131,68 @@ def execute(arguments: Namespace) -> int:
     configure_logs(arguments.log_level, json=True if form is None and arguments.json else form)
     if (arguments.workers or arguments.reload) and os.name != "posix":
         raise UsageError("--workers and --reload need Linux or macOS. Start the command several times instead")
+    _settle_healing(arguments)
     if arguments.parent:
         from .._supervisor._parent_link import ParentLink
 
         parent = ParentLink(arguments.parent, arguments.drain)
         if parent.role == "worker":
-            from .._supervisor._worker import refuse_singletons, run_worker
+            from .._supervisor._worker import check_agents, run_worker
 
-            return run_worker(arguments, parent, partial(_agents_of, arguments, refuse_singletons))
+            make = partial(_agents_of, arguments, partial(check_agents, arguments))
+            return run_worker(arguments, parent, make, partial(_healing_of, arguments))
     if arguments.reload:
         from .._supervisor._reloader import reload_until_stopped
 
         asyncio.run(reload_until_stopped(arguments))
         return 0
-    if arguments.workers:
+    if arguments.workers or arguments.heal:
         from .._supervisor._worker_pool import WorkerPool
 
         return asyncio.run(WorkerPool(arguments).run())
     on_best_loop(_host(arguments, _agents_of(arguments)))
     return 0
+
+
+def _settle_healing(arguments: Namespace) -> None:
+    """Check the options of self-healing, and fill in the implied ones. Without `heal`, `hang_timeout` stays None."""
+    arguments.heal = arguments.heal or arguments.heal_with is not None
+    if not arguments.heal:
+        if arguments.hang_timeout:
+            raise UsageError("--hang-timeout has no effect without --heal. Add --heal, or remove --hang-timeout")
+        return
+    if os.name != "posix":
+        raise UsageError("--heal needs Linux or macOS. Host Membership, Detection and a Healer as agents instead")
+    if arguments.heal_with is not None and not all(arguments.heal_with.partition(":")):
+        raise UsageError(
+            f"--heal-with {arguments.heal_with!r} is not MODULE:SETTINGS. Write `HEALING = Healing(...)` in a module "
+            "such as settings.py, and pass settings:HEALING"
+        )
+    arguments.hang_timeout = arguments.hang_timeout or HANG_S
+
+
+def _healing_of(arguments: Namespace) -> bool | Healing:
+    """Return the value for ``Node(healing=...)``. Raises `UsageError` if ``--heal-with`` names no settings."""
+    if arguments.heal_with is None:
+        return arguments.heal
+    from agentbus.healing import Healing
+
+    option = f"--heal-with {arguments.heal_with}"
+    module_name, _, attribute = arguments.heal_with.partition(":")
+    try:
+        module = import_here(module_name)
+        check_here(module)
+    except AgentNotFound as error:
+        raise UsageError(f"{option}: {error}") from error
+    try:
+        value: object = attrgetter(attribute)(module)
+    except AttributeError:
+        there = _listed(name for name, each in vars(module).items() if isinstance(each, Healing))
+        raise UsageError(f"{option}: the module has no {attribute!r}. Its Healing objects are: {there}") from None
+    if not isinstance(value, Healing):
+        what = f"the class {value.__name__}" if isinstance(value, type) else f"of type {type(value).__name__}"
+        raise UsageError(f"{option}: this is {what}. Name an object that agentbus.healing.Healing(...) has created")
+    return value
 
 
 def _agents_of(arguments: Namespace, check: Check | None = None) -> dict[str, Agent]:

@@ -1,0 +1,63 @@
+"""Finds out whether a worker hangs, for ``agentbus run --heal``.
+
+The parent pings the worker's event loop, and counts how long the answer takes. A clock would also count the time in
+which the parent could not run, so every worker would be killed after Ctrl-Z or on a laptop that wakes up. The watchdog
+therefore counts its own short waits instead. However long a pause lasts, it counts as only one wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Literal
+
+from ._child_process import SupervisedProcess
+
+STEPS = 20
+"""The number of waits into which a time limit is divided."""
+STACK_S = 0.5
+"""Seconds in which a hung worker must report its stack."""
+
+WorkerState = Literal["starting", "running", "stopping", "finished"]
+
+
+async def until_hung(
+    process: SupervisedProcess, state: Callable[[], WorkerState], *, hang_s: float, stop_s: float
+) -> str:
+    """Wait until the worker hangs, and return the reason. The worker's start has no time limit.
+
+    Args:
+        process: The worker.
+        state: Returns the worker's current state.
+        hang_s: How long the event loop of a running worker may be silent.
+        stop_s: How long a stopping worker may take to exit. `@on_stop` may block the event loop during this time.
+    """
+    while state() != "stopping":
+        if state() == "starting":
+            await asyncio.sleep(hang_s / STEPS)
+        elif not await _answers(process, hang_s) and state() == "running":
+            return f"its event loop has not run for {hang_s:g} s"
+    for _ in range(STEPS):
+        await asyncio.sleep(stop_s / STEPS)
+    return f"it has not stopped within {stop_s:g} s"
+
+
+async def _answers(process: SupervisedProcess, within_s: float) -> bool:
+    answer = process.ask(metrics=False)
+    try:
+        for _ in range(STEPS):
+            await asyncio.sleep(within_s / STEPS)
+            if answer.done():
+                return True
+        return False
+    finally:
+        answer.cancel()
+
+
+async def stack_of(process: SupervisedProcess) -> str:
+    """Return the stack of the thread that runs the worker's event loop, or the reason why the stack is unknown."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(STACK_S):
+            return (await process.ask(stack=True))["stack"]
+    return "unknown, because the process is frozen, or native code holds the GIL"
