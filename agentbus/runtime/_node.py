@@ -33,7 +33,7 @@ from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding._job_records import JobRecords
 from ..content._public_api import Content
-from ..errors import AgentNotFound, AgentStopped, ConfigurationError
+from ..errors import AgentNotFound, AgentStopped, Closed, ConfigurationError, NotConnected
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
 from ..messaging._dead_letters import DeadLetters
@@ -228,8 +228,10 @@ class Node(Speaker):
             self.bus.settled.set()
             self._stop_if_returned()
             await self._transport.flush()  # now the broker knows all subscriptions
-        except BaseException:
+        except BaseException as error:
             await self.stop()
+            if isinstance(error, Closed | NotConnected) and isinstance(self._course.given_up, RestartRequested):
+                raise self._course.given_up from None  # The restart has interrupted the start.
             raise
         if self._identity is not None:
             self._identity.begin(self)

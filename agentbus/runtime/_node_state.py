@@ -73,6 +73,7 @@ class NodeState:
 
     Attributes:
         state: the current state.
+        given_up: the error that was passed to `give_up`, or None.
     """
 
     def __init__(self, node: str, stop: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -80,7 +81,7 @@ class NodeState:
         self._stop = stop
         self.state: State = "new"
         self._over: asyncio.Event | None = None  # set when the node has stopped or must stop
-        self._given_up: AgentStopped | None = None
+        self.given_up: AgentStopped | None = None
         self._end: asyncio.Task[None] | None = None
 
     @property
@@ -116,7 +117,7 @@ class NodeState:
 
     def give_up(self, error: AgentStopped) -> None:
         """Records that the node cannot continue, which ends `wait`."""
-        self._given_up = error
+        self.given_up = error
         if self._over is not None and self.state == "running":
             self._over.set()
 
@@ -135,8 +136,8 @@ class NodeState:
                 wait.cancel()
             await stop()
             hear_no_more()
-        if self._given_up is not None:
-            raise self._given_up
+        if self.given_up is not None:
+            raise self.given_up
 
     def not_running(self) -> Closed:
         """Builds the error for a call on a node that is not running."""

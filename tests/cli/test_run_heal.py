@@ -6,16 +6,17 @@ import asyncio
 import os
 import signal
 from argparse import Namespace
+from contextlib import suppress
 
 import pytest
-from google.protobuf.wrappers_pb2 import StringValue
+from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Node
 from agentbus.cli._error_output import UsageError
 from agentbus.cli._main import parse
 from agentbus.cli._supervisor._worker import check_agents
 from agentbus.cli.commands._run import _healing_of
-from agentbus.errors import Unauthorized
+from agentbus.errors import RequestFailed, Unauthorized
 from agentbus.healing import Healer
 from agentbus.membership import Membership
 from tests.cli.commands import agentbus
@@ -27,10 +28,11 @@ __all__ = ["world", "worlds"]
 
 CABS = """
 import os, pathlib, time
-from google.protobuf.wrappers_pb2 import StringValue
+from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, Supervision, every, on_start, on_stop, rpc
 from agentbus.detection import Finding
 from agentbus.healing import Healing
+from agentbus.storage import CheckpointedAgent
 
 
 def ordered(name):
@@ -67,6 +69,23 @@ class Cab(Agent):
     async def end(self, ctx):
         if ordered("slow-stop"):
             jam(1.5)
+
+
+class Till(CheckpointedAgent):
+    singleton = True
+    fares = 0
+
+    def snapshot(self):
+        return Int64Value(value=self.fares)
+
+    def restore(self, state):
+        self.fares = Int64Value.FromString(state).value
+
+    @rpc(Int64Value, StringValue)
+    async def book(self, fare, ctx):
+        self.fares += fare.value
+        await self.save_checkpoint(ctx)
+        return StringValue(value=f"{self.fares} {os.getpid()}")
 
 
 class Witness(Agent):
@@ -145,6 +164,27 @@ async def test_heal_combines_with_reload(cabs):
         running.process.terminate()
         assert await running.ended() == 0
     assert [entry["agents"] for entry in running.logged("node started")] == [4, 4]
+
+
+@pytest.mark.slow
+async def test_singleton_moves_to_the_other_worker_with_its_state(cabs, server, realm):
+    words = ("cabs:Till", "--heal", "--workers", "2", "--url", server.url, "--realm", realm)
+    async with command(*words, cwd=cabs) as running, Node(server.url, realm=realm) as node:
+
+        async def book():
+            async with asyncio.timeout(WAIT_S):
+                while True:
+                    with suppress(RequestFailed):  # The broker may still send the request to the dead worker.
+                        reply = await node.request(Int64Value(value=1), StringValue, to="till")
+                        return [*map(int, reply.value.split())]
+
+        pids = await running.workers()
+        _, holder = await book()
+        assert [await book() for _ in range(4)] == [[fares, holder] for fares in range(2, 6)]
+        assert holder in pids.values()
+        os.kill(holder, signal.SIGKILL)
+        fares, successor = await book()
+        assert (fares, successor != holder) == (6, True)
 
 
 async def enroll(world, folder, node, *words):

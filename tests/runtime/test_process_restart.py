@@ -1,4 +1,4 @@
-"""``run(..., healing=True)`` restarts its program with `os.execv`. Each test needs a new interpreter for that."""
+"""``run(..., healing=True)`` restarts its program with `os.execv`. Such a program needs a new interpreter."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import signal
 
 import pytest
 
+from agentbus import Agent, Node, Supervision, every, on_start
+from agentbus.runtime._process_restart import RestartRequested
 from tests.cli.commands import end, environment, line, line_with, python
-
-pytestmark = pytest.mark.slow
+from tests.waiting import until
 
 PROGRAM = """
 import json, os, signal, sys
@@ -57,6 +58,25 @@ def folder(tmp_path):
     return tmp_path
 
 
+async def test_restart_that_interrupts_the_start_is_raised_as_a_restart():
+    class Failing(Agent):
+        supervision = Supervision(max_restarts=0)
+
+        @every(0.001)
+        async def drive(self, ctx):
+            raise RuntimeError("flat tyre")
+
+    class Starting(Agent):
+        @on_start
+        async def begin(self, ctx):
+            await until(lambda: node.not_ready == "the node is stopping")
+
+    node = Node("memory://", agents=[Failing(), Starting()], healing=True)
+    with pytest.raises(RestartRequested, match="agent 'failing' must be restarted"):
+        await node.start()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("prog.py",), ("-m", "prog")])
 async def test_restart_keeps_the_name_the_pid_and_the_arguments_after_chdir(folder, words):
     async with python(*words, "two words", cwd=folder) as process:
@@ -68,6 +88,7 @@ async def test_restart_keeps_the_name_the_pid_and_the_arguments_after_chdir(fold
         assert (await end(process, signal.SIGINT)).status == 0
 
 
+@pytest.mark.slow
 async def test_restart_is_repeated_with_a_longer_pause_if_the_start_fails(folder):
     async with python("./prog.py", cwd=folder) as process:
         node, *_ = json.loads(await line(process.stdout))
@@ -78,6 +99,7 @@ async def test_restart_is_repeated_with_a_longer_pause_if_the_start_fails(folder
         assert "the database is down" in restarts[1]["why"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "out"), [(signal.SIGTERM, "own handler\nreturned\n"), (signal.SIGINT, "returned\n")]
 )
