@@ -2,7 +2,10 @@
 
 A worker draws at random whether to check a segment when it first sees the segment, and again every `recheck_s` while
 the segment is live and unverified. It checks a segment once, or again if the check had no result. It repeats an
-accusation every `recheck_s` until the segment is void, its author is quarantined, or others have verified it.
+accusation every `recheck_s` until the segment's author is quarantined, or others have verified the segment.
+
+A segment can become void before its author is convicted, because an earlier segment was wrong or the author seemed to
+be gone. Such a segment is still checked for `VOID_S` seconds. Otherwise, a liar that holds no other shard would escape.
 
 Checks rotate between authors, so that a busy author does not hide the others. For each author, they alternate between
 the newest segment, so that a lie is found soon, and the oldest, so that the verified prefix grows. An author that was
@@ -15,6 +18,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Generic, TypeVar
 
 from ..agents._handler_context import Context
@@ -28,6 +32,8 @@ from ._shard_processor import Recomputation, Work
 
 Key = tuple[int, int]
 """A shard, and the sequence number of a segment in its log."""
+VOID_S = 60.0
+"""Seconds for which a void segment still serves as evidence against its author."""
 
 
 @dataclass(slots=True)
@@ -37,6 +43,7 @@ class UnverifiedSegment:
     author: PeerId
     due_s: float
     finding: Finding | None = None
+    void_s: float = inf  # when it was first found to be void
 
 
 class SpotCheckQueue:
@@ -61,20 +68,30 @@ class SpotCheckQueue:
         """Adds another worker's segment."""
         self._pending.setdefault(key, UnverifiedSegment(author, now))
 
-    def settle(self, needed: Callable[[Key], bool], others: int, now: float) -> list[Key]:
+    def author(self, key: Key) -> PeerId | None:
+        """Return the author of a segment, or None if the segment was forgotten."""
+        pending = self._pending.get(key)
+        return None if pending is None else pending.author
+
+    def settle(
+        self, needed: Callable[[Key], bool], others: int, now: float, void: Callable[[Key], bool] = lambda key: False
+    ) -> list[Key]:
         """Draw for the segments that are due, and return the wrong segments whose authors should be accused again.
 
         Args:
-            needed: Returns whether a segment is still live and unverified.
+            needed: Returns whether a segment is unverified, and its author is trusted.
             others: The number of workers other than the author, including this worker.
             now: The current time in seconds.
+            void: Returns whether a segment is void.
         """
         accuse: list[Key] = []
         probability = self._config.draw_probability(others)
         for key, pending in list(self._pending.items()):
             if now < pending.due_s:
                 continue
-            if not needed(key) or pending.finding is Finding.DENIED:
+            if void(key):
+                pending.void_s = min(pending.void_s, now)
+            if not needed(key) or pending.finding is Finding.DENIED or now - pending.void_s > VOID_S:
                 self.forget(key)
                 continue
             pending.due_s = now + self._config.recheck_s
@@ -173,7 +190,7 @@ class SpotChecker(Generic[S]):
 
     def settle(self, others: int, now: float) -> None:
         """Draws for the segments that are due. `others`: workers without the author."""
-        for key in self._checks.settle(self._needed, others, now):
+        for key in self._checks.settle(self._needed, others, now, lambda key: self._link(key) is None):
             self._to_accuse[key] = None
         if self._to_accuse or self._checks.waiting:
             self._wake.set()
@@ -213,19 +230,19 @@ class SpotChecker(Generic[S]):
         return await self._recomputation.judge(shard, sequence)
 
     def _needed(self, key: Key) -> bool:
-        link, liars = self._link(key), self._config.liars
-        return link is not None and self._fleet.trusted(link.author) and not link.verified(liars, self._fleet.trusted)
+        author, link, trusted = self._checks.author(key), self._link(key), self._fleet.trusted
+        return author is not None and trusted(author) and not (link and link.verified(self._config.liars, trusted))
 
     def _link(self, key: Key) -> LiveSegment | None:
         return self._logs[key[0]].link(key[1])
 
     async def _check(self, key: Key) -> None:
         link = self._link(key)
-        if link is None or not self._needed(key):
+        if not self._needed(key):
             return
         shard, sequence = key
         finding = await self._recomputation.judge(shard, sequence)
-        if finding is Finding.DENIED and link.author.name != self._me.name:
+        if finding is Finding.DENIED and link is not None and link.author.name != self._me.name:
             await self._journal.attest(shard, Attest(segment=sequence, by=self._me))
         self._checks.found(key, finding)
         if finding is Finding.CONFIRMED:
@@ -233,14 +250,18 @@ class SpotChecker(Generic[S]):
 
     async def _tell_wrong(self, key: Key, *, again: bool = False) -> None:
         link = self._link(key)
-        if link is None:
+        author = self._checks.author(key) if link is None else link.author
+        if author is None:
             return
-        node = self._fleet.node_of(link.author)
-        if node is None and again:
-            self._give_up(key)  # an epoch that has ended cannot be convicted
-            return
+        node = self._fleet.node_of(author)  # Prefer the peer view, because the author could lie about its node.
+        if node is None:
+            if link is None:
+                return
+            if again:
+                self._give_up(key)  # an author that is gone cannot be convicted
+                return
+            node = link.node
         evidence = evidence_of(self._journal.job.name, *key)
-        self._ctx.log.warning("segment is wrong", author=str(link.author), evidence=evidence)
+        self._ctx.log.warning("segment is wrong", author=str(author), evidence=evidence)
         with suppress(AgentBusError):
-            # Prefer the node from the peer view, because the author could dodge the accusation with a false claim.
-            await self._accuse(link.author, node or link.node, evidence)
+            await self._accuse(author, node, evidence)
