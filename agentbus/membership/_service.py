@@ -264,23 +264,39 @@ class MembershipView:
         self.local = local
         self._beliefs: MemberStates | None = None
         self._others: list[Peer] | None = None
+        self._announced: list[tuple[str, int, tuple[AgentEntry, ...], str]] = []
+        self._stale = False
         self._best: dict[str, Peer] = {}
         self._own: Sequence[Peer] = ()
         self._alive: tuple[Peer, ...] | None = None
 
     def show(self, beliefs: MemberStates) -> None:
         """Set the member states that the view shows."""
-        self._beliefs = beliefs
+        self._beliefs, self._alive = beliefs, None
         self.changed()
 
     def changed(self) -> None:
-        """Invalidate the cache after the member states have changed."""
-        self._others = self._alive = None
+        """Record that the member states have changed."""
+        self._stale = True
+
+    def _refresh(self) -> None:
+        """Invalidate the cache if the live agents have changed.
+
+        A suspicion changes no agent. Suspicions are frequent on overloaded machines, where a new tuple would make every
+        user of this view scan all agents again.
+        """
+        self._stale = False
+        members = () if self._beliefs is None else self._beliefs.members
+        announced = [(one.name, one.word.epoch, one.agents, one.site) for one in members if not one.dead]
+        if announced != self._announced:
+            self._announced, self._others, self._alive = announced, None, None
 
     def alive(self) -> Sequence[Peer]:
         """Return the agents of all live nodes, sorted by name and epoch. The same tuple is returned until
         they change.
         """
+        if self._stale:
+            self._refresh()
         own = self.local.alive()
         if self._alive is None or own is not self._own or not isinstance(own, tuple):
             self._own, self._alive = own, tuple(sorted([*map(self._at_own_site, own), *self._remote()], key=_place))
@@ -288,6 +304,8 @@ class MembershipView:
 
     def get(self, name: str) -> Peer | None:
         """The agent of that name with the highest epoch."""
+        if self._stale:
+            self._refresh()
         self._remote()
         own, other = self.local.get(name), self._best.get(name)
         if own is None or (other is not None and other.id.epoch > own.id.epoch):
