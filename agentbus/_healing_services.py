@@ -11,13 +11,37 @@ from . import membership
 from .agents._agent import Agent
 from .agents._decorators import every
 from .agents._handler_context import Context
-from .detection import Detection, quorum_of
+from .detection import Detection, WatchConfig, quorum_of
 from .errors import ConfigurationError
 from .healing import Action, Healer, Healing, HealingConfig, Known, Policy, Rehost, Trouble
 from .healing._effector_interface import OnRestart
 
 FLEET_CHECK_S = 30.0
 """Seconds between two checks whether the fleet is large enough for a conviction."""
+TICK_S = 0.25
+"""Seconds between two checks of the timers of detection and the healer.
+
+Waking up is most of what an idle node costs. Votes, verdicts and quarantines do not wait for a tick.
+"""
+
+_WATCH = WatchConfig(
+    report_s=0.4,  # Reports and probes wait for the next tick, so they are sent every 0.5 s and every second.
+    probe_s=0.9,
+    persist_s=1.4,
+    stale_s=10.0,
+    silent_s=30.0,
+    load_patience=4.0,
+    error_floor=0.25,
+    queue_floor=256,
+)
+_WATCHES = {
+    "local": replace(_WATCH, silent_s=10.0),
+    "lan": _WATCH,
+    "wan": replace(_WATCH, report_s=0.9, persist_s=2.9, silent_s=180.0, latency_floor_s=1.0),
+}
+"""The settings of the measurements for each network. They tolerate bursts and occasional errors, and `silent_s` leaves
+membership enough time to declare a dead node failed.
+"""
 
 
 class _WithoutRehosting(Policy):
@@ -30,10 +54,24 @@ class _WithoutRehosting(Policy):
         return [(rule, action) for rule, action in self._policy.plan(fault, known) if not isinstance(action, Rehost)]
 
 
+class _NodeDetection(Detection):
+    """Finds faulty agents together with the other nodes."""
+
+    _tick_s = TICK_S
+
+    @every(TICK_S)
+    async def act(self, ctx: Context) -> None:
+        await super().act(ctx)
+
+
 class _NodeHealer(Healer):
     """Quarantines faulty agents, gives them less work, and restarts their nodes."""
 
     _warned = False
+
+    @every(TICK_S)
+    async def _tick(self, ctx: Context) -> None:
+        await super()._tick(ctx)
 
     @every(FLEET_CHECK_S)
     async def _check_fleet(self, ctx: Context) -> None:
@@ -60,8 +98,12 @@ def healing_services(healing: object, restart: OnRestart) -> dict[str, Agent]:
     # A limit per agent would postpone the quarantine of an agent that lies after each restart. The growing pause
     # between restarts already limits how often that can happen.
     config = replace(config, per_agent=config.per_kind)
+    # An agent with long jobs or a popular agent looks the same as a slow one, and a restart would only lose its queue.
+    config = replace(config, restart_slow=False)
+    # A witness can then compare a node with four others, and f + 1 witnesses remain if f lie and two are missing.
+    watch = replace(_WATCHES[settings.network], monitors=2 * settings.faulty + 3)
     return {
         "membership": membership.Membership(getattr(membership, settings.network)()),
-        "detection": Detection(quorum_of(settings.faulty), reproducers=settings.reproducers),
+        "detection": _NodeDetection(quorum_of(settings.faulty, watch=watch), reproducers=settings.reproducers),
         "healer": _NodeHealer(_WithoutRehosting(settings.policy or Policy()), config=config, on_restart=restart),
     }

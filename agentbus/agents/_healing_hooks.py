@@ -19,10 +19,12 @@ class HealingHooks:
     Attributes:
         given_up: called with the name of an agent that supervision has given up, and the reason. It returns whether the
             healer restarts the node. The attribute is None if the node has no healer.
+        trusted: called with an agent whose probation has ended. The attribute is None if the node has no detection.
     """
 
     def __init__(self, _: Bus) -> None:
         self.given_up: Callable[[str, str], bool] | None = None
+        self.trusted: Callable[[PeerId], Awaitable[None]] | None = None
         self._accuse: Accuse | None = None
         self._kinds: Collection[str] = ()
         self._evidence_bytes = 0

@@ -46,6 +46,7 @@ def to_vote(vote: Vote) -> VoteMessage:
         number=vote.number,
         accuses=vote.accuses,
         undecided=vote.undecided,
+        round=case.round,
     )
 
 
@@ -57,6 +58,7 @@ def from_vote(message: VoteMessage) -> Vote:
             PeerId(message.accused, message.accused_epoch),
             message.accused_node,
             message.evidence,
+            message.round,
         ),
         finding=_FROM_WIRE.get(message.finding, Finding.UNKNOWN),
         by=Witness(PeerId(message.by, message.by_epoch), message.by_node),
@@ -95,5 +97,8 @@ def to_report(
 
 def from_report(report: LoadReport) -> tuple[Witness, list[Load]]:
     """Decode a load report into the reporting agent and the loads of its node's agents."""
-    loads = [Load(load.agent, load.group, load.latency_s, load.error_rate, load.queued) for load in report.agents]
+    loads = [
+        Load(load.agent, load.group, load.latency_s, load.error_rate, load.queued, load.messages)
+        for load in report.agents
+    ]
     return Witness(PeerId(report.by, report.epoch), report.node), loads

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from math import inf
 
@@ -10,7 +10,9 @@ from ..agents._handler_context import Context
 from ..faults import SLOW
 from ..observability._counters import AgentStatistics
 from ..peers import PeerId
+from ..runtime._peer_tags import is_service
 from ._codec import LoadReport, Probe, ProbeEcho, from_report, to_report
+from ._monitor_ring import monitors_of
 from .verdicts._model import Finding, Witness
 from .watch._counter_rates import Rates, measured
 from .watch._machine import Watch
@@ -20,6 +22,8 @@ NODES = "nodes"
 """The group name for measurements of whole nodes."""
 MAX_PROBES = 1024
 """The maximum number of unanswered probes. The oldest are dropped."""
+RING_S = 10.0
+"""Seconds after which the monitors are chosen again although no peer has changed, because the voters may have."""
 NAMED = 16
 """The number of idle agents per group that a report lists.
 
@@ -74,7 +78,7 @@ class LoadReporter:
                 unnamed[group] = len(resting) - NAMED
         for name, (load, at) in list(self._working.items()):
             if not load.rests:
-                self._working[name] = (load._replace(latency_s=-1.0, error_rate=-1.0), at)
+                self._working[name] = (load._replace(latency_s=-1.0, error_rate=-1.0, messages=0), at)
             elif now - at > self._rest_s:
                 del self._working[name]
                 self._resting[load.group][name] = None
@@ -89,9 +93,12 @@ class LoadObserver:
         me: the agent that represents this node.
         gauges: the application's measurements.
         watch: the state machine.
+        votes: returns whether a node may vote.
     """
 
-    def __init__(self, ctx: Context, me: Witness, gauges: Sequence[Gauges], watch: Watch) -> None:
+    def __init__(
+        self, ctx: Context, me: Witness, gauges: Sequence[Gauges], watch: Watch, votes: Callable[[str], bool]
+    ) -> None:
         self._ctx = ctx
         self._me = me
         self._gauges = gauges
@@ -102,8 +109,16 @@ class LoadObserver:
         self._probes: dict[int, tuple[str, float]] = {}
         self._number = 0
         self._to_probe: list[str] = []
-        self._probe_at = self._report_at = -inf
+        self._probe_at = self._report_at = self._reported_at = -inf
         self._lag_s = 0.0
+        self._votes = votes
+        self._fleet: Mapping[PeerId, str] | None = None
+        self._ring_at = -inf
+        self._unmeasured: set[str] = set()  # the names of this node's services
+        self._others: list[str] = []
+        self._monitors: list[str] = []  # the nodes that measure this node
+        self._watched: set[str] = set()  # the nodes that this node measures
+        self._broadcasters: dict[str, float] = {}  # when each node last sent a report to all nodes
 
     # -- sending ---------------------------------------------------------------------------------------------------
 
@@ -116,6 +131,7 @@ class LoadObserver:
         """
         self._watch.late(late_s, now)
         self._lag_s = max(self._lag_s, late_s)
+        self._choose_neighbours(now)
         if now >= self._probe_at:
             self._probe_at = now + self._config.probe_s
             await self._probe(now)
@@ -123,7 +139,7 @@ class LoadObserver:
             return []
         if self._activity.complete:
             self._report_at = now + self._config.report_s
-        self._loads.take(self._activity.look(), now)
+        self._loads.take((agent for agent in self._activity.look() if agent.name not in self._unmeasured), now)
         if not self._activity.complete:
             return []  # A large node is scanned over several ticks.
         await self._report(now)
@@ -133,19 +149,31 @@ class LoadObserver:
 
     async def _report(self, now: float) -> None:
         self._loads.forget(self._activity.take_gone())
-        report = to_report(self._me, self._lag_s, *self._loads.report(now))
-        self._lag_s = 0.0
-        self._take_report(report, now)
-        nodes = self._others()
-        if not self._config.fanout or len(nodes) <= self._config.fanout:
-            await self._ctx.publish(report, topic="all")
+        config, (loads, resting) = self._config, self._loads.report(now)
+        idle = self._lag_s <= config.latency_floor_s and all(load.rests for load in loads)
+        if idle and config.monitors and now - self._reported_at < config.stale_s / 4:
             return
-        for node in self._ctx.rng.sample(nodes, self._config.fanout):
-            await self._ctx.publish(report, topic=node)
+        report = to_report(self._me, self._lag_s, loads, resting)
+        self._lag_s, self._reported_at = 0.0, now
+        self._take_report(report, now)
+        for topic in self._recipients(now):
+            await self._ctx.publish(report, topic=topic)
+
+    def _recipients(self, now: float) -> Sequence[str]:
+        """Return the topics to which a report is sent."""
+        config = self._config
+        if not config.monitors:
+            sampled = 0 < config.fanout < len(self._others)
+            return self._ctx.rng.sample(self._others, config.fanout) if sampled else ["all"]
+        if len(self._others) <= config.monitors:
+            return ["all"]
+        # A node that reports to all nodes may have other settings. It would accuse this node of silence.
+        self._broadcasters = {node: at for node, at in self._broadcasters.items() if now - at < config.stale_s}
+        return sorted({*self._monitors, *self._broadcasters})
 
     async def _probe(self, now: float) -> None:
         if not self._to_probe:
-            self._to_probe = self._others()
+            self._to_probe = sorted(self._watched)
             self._ctx.rng.shuffle(self._to_probe)
         if not self._to_probe:
             return
@@ -156,19 +184,40 @@ class LoadObserver:
             del self._probes[next(iter(self._probes))]
         await self._ctx.publish(Probe(node=self._me.node, number=self._number), topic=node)
 
-    def _others(self) -> list[str]:
-        return sorted(set(self._watch.living.nodes().values()) - {self._me.node})
+    def _choose_neighbours(self, now: float) -> None:
+        fleet, me = self._watch.living.nodes(), self._me.node
+        if fleet is self._fleet and now < self._ring_at:
+            return
+        self._fleet, self._ring_at = fleet, now + RING_S
+        if not self._config.monitors:
+            self._others = sorted(set(fleet.values()) - {me})
+            self._watched = set(self._others)
+            return
+        self._unmeasured = {peer.id.name for peer in self._watch.living.alive() if peer.node == me and is_service(peer)}
+        self._loads.forget(self._unmeasured)
+        self._others = sorted({node for agent, node in fleet.items() if agent.name == self._ctx.me} - {me})
+        monitors = monitors_of([me, *self._others], self._config.monitors, self._votes)
+        self._monitors = monitors[me]
+        self._watched = {node for node in self._others if me in monitors[node]}
+        self._watch.keep_heard(self._watched)
 
     # -- receiving -------------------------------------------------------------------------------------------------
 
-    def hear_report(self, report: LoadReport, now: float) -> None:
+    def hear_report(self, report: LoadReport, now: float, *, to_all: bool) -> None:
         """Process another node's load report. The caller has verified its sender."""
-        if report.node != self._me.node:
-            self._take_report(report, now)
+        if report.node == self._me.node:
+            return
+        if to_all and self._config.monitors:
+            self._broadcasters[report.node] = now
+        self._take_report(report, now)
+
+    def _heard(self, who: Witness, now: float) -> None:
+        if not self._config.monitors or who.node in self._watched:  # Only these nodes must keep reporting.
+            self._watch.heard(who, now)
 
     def _take_report(self, report: LoadReport, now: float) -> None:
         who, loads = from_report(report)
-        self._watch.heard(who, now)
+        self._heard(who, now)
         self._watch.rest(who.node, report.resting, now)
         lag = Measured(who.id, who.node, LAG, report.lag_s, NODES, SLOW, self._config.latency_floor_s)
         self._watch.take([lag, *measured(loads, who.node, who.id.epoch, self._config)], now)
@@ -179,8 +228,12 @@ class LoadObserver:
         if node != echo.node:
             return
         who = Witness(PeerId(echo.by, echo.epoch), echo.node)
-        self._watch.heard(who, now)
+        self._heard(who, now)
         self._watch.take([Measured(who.id, node, REPLY, now - sent, NODES, SLOW, self._config.latency_floor_s)], now)
+
+    def convicted(self, kind: str, agent: PeerId) -> None:
+        """See `Watch.convicted`."""
+        self._watch.convicted(kind, agent)
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
         """Check another node's suspicion against this node's own measurements."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
+from .._subjects import node_of
 from .._validation import number
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
@@ -104,6 +105,7 @@ class Detection(Agent):
     __agentbus_service__ = True
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+    _tick_s: ClassVar[float] = TICK_S  # the period of `act`
 
     def __init__(
         self,
@@ -136,9 +138,9 @@ class Detection(Agent):
     async def accuse(self, kind: str, accused: PeerId, node: str, evidence: str) -> None:
         """Accuse an agent of a fault that this node has observed itself.
 
-        The call is best effort. It does nothing if the agent was already convicted of this kind of fault, is not
-        considered alive, or runs on this node. It also does nothing while too many cases are open, so you must then
-        accuse the agent again later.
+        The call is best effort. It does nothing if the agent was already convicted of this kind of fault, or is not
+        considered alive. It also does nothing while too many cases are open, so you must then accuse the agent again
+        later. If the agent runs on this node, the other nodes check the accusation, but this node is not a witness.
 
         Args:
             kind: the kind of fault. The other nodes need a reproducer for it.
@@ -153,11 +155,11 @@ class Detection(Agent):
             await self._handle(Accuse(Case(kind, accused, node, evidence)))
 
     def verdicts(self) -> list[Verdict]:
-        """Return the verdicts, oldest first."""
+        """Return the verdicts that have not ended, oldest first."""
         return self._quorum.verdicts() if self._quorum else []
 
     def convicted(self, agent: PeerId) -> bool:
-        """Return whether the agent was convicted of any fault during the lifetime that its `PeerId` identifies."""
+        """Return whether any verdict holds against the agent, in the lifetime that its `PeerId` identifies."""
         return self._quorum is not None and self._quorum.convicted(agent)
 
     def share(self, name: str, timestamp_s: float, score: float, *, q: float = 0.99) -> bool | None:
@@ -187,18 +189,22 @@ class Detection(Agent):
         reproducers = self._given
         if self.config.watch is not None:
             watch = Watch(ctx.node, view, self.config.watch)
-            self._observer = observer = LoadObserver(ctx, me, self._gauges, watch)
+            self._observer = observer = LoadObserver(ctx, me, self._gauges, watch, self._votes)
             reproducers = {**dict.fromkeys(WATCHED, observer), **self._given}
         self._quorum = quorum = Quorum(me, view, self.config.verdicts)
         self._reproductions = AccusationChecker(
             reproducers, self.config, ctx.log, lambda case: quorum.needed(case, ctx.now()), self._found
         )
-        bus_of(ctx).shared(HealingHooks).detect_with(self.accuse, reproducers.keys(), self.config.evidence_bytes)
+        hooks = bus_of(ctx).shared(HealingHooks)
+        hooks.detect_with(self.accuse, reproducers.keys(), self.config.evidence_bytes)
+        hooks.trusted = self._trusted
 
     @on_stop
     async def close(self, ctx: Context) -> None:
         """Cancel the running checks."""
-        bus_of(ctx).shared(HealingHooks).detect_with(None)
+        hooks = bus_of(ctx).shared(HealingHooks)
+        hooks.detect_with(None)
+        hooks.trusted = None
         if self._reproductions is not None:
             await self._reproductions.close()
 
@@ -206,7 +212,7 @@ class Detection(Agent):
     async def act(self, ctx: Context) -> None:
         """Send the verdicts, votes, probes, reports and scores that are due."""
         now = ctx.now()
-        late_s = 0.0 if self._ticked is None else max(0.0, now - self._ticked - TICK_S)
+        late_s = 0.0 if self._ticked is None else max(0.0, now - self._ticked - self._tick_s)
         self._ticked = now
         await self._tell_verdicts(now)
         quorum = self._machine
@@ -226,7 +232,7 @@ class Detection(Agent):
     @on(VoteMessage, topic="vote", mailbox=HEARD, overflow="drop_oldest")
     async def hear_vote(self, message: VoteMessage, ctx: Context) -> None:
         """Count a witness's vote."""
-        if self._electorate is not None and not self._electorate.votes(message.by_node, ctx.sender_key or None):
+        if not self._votes(message.by_node, ctx.sender_key or None):
             return
         if self._is_from(ctx, message.by_node, message.by_epoch) and self._fits(message):
             await self._handle(from_vote(message))
@@ -243,7 +249,7 @@ class Detection(Agent):
     async def hear_report(self, report: LoadReport, ctx: Context) -> None:
         """Process a load report that was sent to all nodes."""
         if self._observer is not None and self._is_from(ctx, report.node, report.epoch):
-            self._observer.hear_report(report, ctx.now())
+            self._observer.hear_report(report, ctx.now(), to_all=ctx.topic == "all")
 
     @on(LoadReport, topic="{node}", mailbox=HEARD, overflow="drop_oldest")
     async def hear_some_reports(self, report: LoadReport, ctx: Context) -> None:
@@ -289,6 +295,18 @@ class Detection(Agent):
     def _here(self) -> Witness:
         return self._machine.me
 
+    def _votes(self, node: str, key: bytes | None = None) -> bool:
+        """Return whether a node may vote. A worker process votes under the identity of its node."""
+        return self._electorate is None or self._electorate.votes(node_of(node), key)
+
+    async def _trusted(self, agent: PeerId) -> None:
+        """End the measured verdicts against an agent whose probation is over.
+
+        Other verdicts stay, because their evidence remains valid and would convict the agent again.
+        """
+        for kind in WATCHED:
+            await self._carry_out(self._machine.lift(agent, kind, self._context.now()))
+
     def _is_from(self, ctx: Context, node: str, epoch: int | None) -> bool:
         """Return whether the sender is a live agent of the node and epoch that the message names."""
         life = ctx.sender_epoch
@@ -315,6 +333,8 @@ class Detection(Agent):
                 case Convict():
                     verdict = effect.verdict
                     ctx.log.warning("convicted", fault=verdict.kind, peer=str(verdict.agent), why=verdict.reason)
+                    if self._observer is not None:
+                        self._observer.convicted(verdict.kind, verdict.agent)
                     if len(self._untold) < MAX_UNTOLD:
                         self._untold[verdict.kind, verdict.agent] = UndeliveredVerdict(to_fault(verdict))
                     await self._tell_verdicts(ctx.now())

@@ -29,6 +29,8 @@ class HealingConfig:
             does not reset the count.
         escalate_after: the default policy restarts an agent that has had this many faults of the same kind within
             `window_s`.
+        restart_slow: whether `escalate_after` also applies to the faults "slow" and "overloaded". With False, the
+            default policy only gives such an agent less work.
         repeat_s: after a fault is reported, further reports of the same kind of fault for the same agent are ignored
             for this long.
         per_agent: the maximum number of restarts, quarantines and re-hostings, counted together, for one agent within
@@ -58,6 +60,7 @@ class HealingConfig:
     probation_weight: float = 0.25
     window_s: float = 600.0
     escalate_after: int = 3
+    restart_slow: bool = True
     repeat_s: float = 2.0
     per_agent: int = 6
     per_kind: int = 32

@@ -5,12 +5,14 @@ the live nodes still shows a majority. The view therefore proves nothing, and on
 
 A node that is gone stays a member of the fleet until it has left gracefully, its work has been moved, or a roll call
 has found a majority without it. The fleet of a minority therefore does not shrink. Only the local site counts.
+The worker processes of a node count as one node, which is reached if any of them answers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Set
 
+from .._subjects import node_of
 from ._fault_knowledge import Knowledge
 from ._model import Counted
 
@@ -47,8 +49,9 @@ class FleetMajority:
         if self._before_minority and not count.can_store:  # New nodes must not turn a cut-off side into a majority.
             members &= self._before_minority
         # A node without a healer cannot answer. The view is trusted for such a node only if the broker works.
-        seen = len(members & (count.answered | count.without_healer if count.can_store else count.answered))
-        if 2 * seen > len(members) or (2 * seen == len(members) and count.can_store):
+        reached = members & (count.answered | count.without_healer if count.can_store else count.answered)
+        seen, total = len(set(map(node_of, reached))), len(set(map(node_of, members)))
+        if 2 * seen > total or (2 * seen == total and count.can_store):
             return ""
-        cannot_store = ", and cannot store data" if 2 * seen == len(members) else ""
-        return f"this node reaches only {seen} of {len(members)} nodes{cannot_store}"
+        cannot_store = ", and cannot store data" if 2 * seen == total else ""
+        return f"this node reaches only {seen} of {total} nodes{cannot_store}"

@@ -72,6 +72,8 @@ from ._standing_quorum import ReportQuorum
 
 REQUESTED = "requested"
 """The outcome of a restart or a re-hosting that was requested."""
+TRUSTED = "trusted"
+"""The outcome of a probation that has ended."""
 MAX_REMEMBERED = 4096
 RETRY_S = 1.0
 """Seconds until a plan that hit a limit is retried."""
@@ -173,7 +175,7 @@ class HealingMachine:
                 records.append(record_of(trouble, action, rule, f"would wait: {refusal}"))
                 break
             if action.takes_out:
-                out |= {trouble.life.node}
+                out |= {node_of(trouble.life.node)}
             target = self._target(trouble, action)
             order = self._order(trouble, action)
             who = (order[0] if order else "nobody") if action.once else "every node"
@@ -278,8 +280,8 @@ class HealingMachine:
 
     def _refusal(self, trouble: Trouble, action: Action, out: set[str], now: float) -> str:
         """Return why the action is not allowed now, or an empty string if it is allowed."""
-        if action.takes_out and trouble.life.node not in out:
-            fleet = len(self.knowledge.alive.keys() | out)
+        if action.takes_out and node_of(trouble.life.node) not in out:
+            fleet = len(self.knowledge.voters() | out)
             may = self.config.may_be_out(fleet)
             if len(out) >= may:
                 return f"{len(out)} of {fleet} nodes are out, and {may} may be"
@@ -328,7 +330,11 @@ class HealingMachine:
                 return old
 
     def _out(self) -> set[str]:
-        """Return the nodes that are out of service because they are quarantined or were asked to restart."""
+        """Return the nodes that are out of service. The worker processes of a node count as one node."""
+        return set(map(node_of, self._processes_out()))
+
+    def _processes_out(self) -> set[str]:
+        """Return the nodes and worker processes that are quarantined or were asked to restart."""
         return self.knowledge.quarantined_nodes() | set(self._restarting)
 
     def _order(self, trouble: Trouble, action: Action) -> list[str]:
@@ -338,7 +344,7 @@ class HealingMachine:
     def _target(self, trouble: Trouble, action: Action, silent: Set[str] = frozenset()) -> str:
         if not isinstance(action, Rehost):
             return ""
-        able = self.knowledge.local_nodes() - self._out() - {trouble.life.node} - silent
+        able = self.knowledge.local_nodes() - self._processes_out() - {trouble.life.node} - silent
         key = f"{trouble.life.agent}@{trouble.life.node}"
         order = least_loaded(key, able, self._load) if action.by == "load" else rendezvous(key, able)
         return order[0] if order else ""
@@ -458,12 +464,13 @@ class HealingMachine:
         belief, life = event.belief, event.belief.life
         over, refused = self.knowledge.is_over(life), belief.standing is Standing.QUARANTINED
         # Step 1: ignore reports from the accused agent's own node, and from nodes that are gone or quarantined.
-        if self.config.dry_run or event.by in {life.node, self.me} or (over and not refused):
+        voter = node_of(event.by)  # The workers of a node share one vote.
+        if self.config.dry_run or event.by == self.me or voter == node_of(life.node) or (over and not refused):
             return []
-        if event.by not in self.knowledge.alive or event.by in self.knowledge.quarantined_nodes():
+        if event.by not in self.knowledge.alive or voter in map(node_of, self.knowledge.quarantined_nodes()):
             return []
         # Step 2: wait until enough nodes agree, because a single node may lie.
-        witnesses = self._voices.hear(belief, node_of(event.by), now)  # The workers of a node share one vote.
+        witnesses = self._voices.hear(belief, voter, now)
         known = self.knowledge.belief(life)
         if len(witnesses) < self.config.voices() or not self._voices.adds(belief, known):
             return []
@@ -510,4 +517,4 @@ class HealingMachine:
         self.knowledge.believe(replace(belief, standing=Standing.TRUSTED, until_s=None, shed=0.0))
         self._voices.settle(belief)
         trouble = Trouble(kind=belief.kind, life=belief.life, reason=belief.reason)
-        return [Log(record=record_of(trouble, Rejoin(), "probation", "trusted", latency_s=now - belief.since_s))]
+        return [Log(record=record_of(trouble, Rejoin(), "probation", TRUSTED, latency_s=now - belief.since_s))]

@@ -132,9 +132,10 @@ class Policy:
 
     @on_fault(SLOW, OVERLOADED)
     def slow(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """Give the agent less work, and restart it if the fault keeps recurring."""
+        """Give the agent less work, and restart it if the fault keeps recurring and `restart_slow` is set."""
         spared = [Shed(), Probation()]
-        return [*spared, Restart(reason=_again(fault, known))] if _escalates(fault, known) else spared
+        restarts = known.config.restart_slow and _escalates(fault, known)
+        return [*spared, Restart(reason=_again(fault, known))] if restarts else spared
 
     @on_fault(ERRING, SILENT)
     def erring(self, fault: Trouble, known: Known) -> Iterable[Action]:

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
 
-from .._subjects import Subjects, check_name
+from .._subjects import Subjects, check_name, node_of
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._handler_context import Context, bus_of
@@ -49,7 +49,7 @@ from ._codec import (
 from ._config import HealingConfig
 from ._effector_interface import Effector, OnRehost, OnRestart
 from ._fault_knowledge import Knowledge
-from ._machine import REQUESTED, HealingMachine
+from ._machine import REQUESTED, TRUSTED, HealingMachine
 from ._model import (
     Announced,
     Arrived,
@@ -142,7 +142,7 @@ async def _can_store(ctx: Context, timeout_s: float) -> bool:
             if getattr(ctx.transport, "clustered", False):
                 streams = DurableStreams(ctx.transport, Subjects(ctx.realm), StreamLimits())
                 await streams.ensure_seen()
-                await last_confirmed(ctx.transport, streams.seen, f"{ctx.realm}.seen.{ctx.node}.none")
+                await last_confirmed(ctx.transport, streams.seen, f"{ctx.realm}.seen.{bus_of(ctx).node}.none")
             else:  # A single server cannot be on both sides of a partition, and needs no JetStream to show it.
                 await ctx.transport.flush(timeout_s=timeout_s)
             return True
@@ -202,6 +202,7 @@ class Healer(Agent):
         self._knowledge = Knowledge(self.config)
         self._machine = HealingMachine("", self._policy, self._knowledge, load)
         self._journal = HealingLogBuffer()
+        self._storing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._hosting = RestartRequestHandler(self)
         self._answered: set[str] = set()
@@ -241,9 +242,10 @@ class Healer(Agent):
     async def _end(self, ctx: Context) -> None:
         if bus_of(ctx).standings is self:
             bus_of(ctx).standings = bus_of(ctx).shared(HealingHooks).given_up = None
-        for task in list(self._tasks):
+        tasks = [*self._tasks, *([self._storing] if self._storing else [])]
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     @every(TICK_S)
     async def _tick(self, ctx: Context) -> None:
@@ -252,6 +254,7 @@ class Healer(Agent):
         if due is not None and due <= ctx.now():
             await self._step(Tick(), ctx)
         await self._hosting.look(ctx)
+        self._store_soon(ctx)
 
     # -- monitor ---------------------------------------------------------------------------------------------------
 
@@ -323,7 +326,7 @@ class Healer(Agent):
             await self._believe([from_belief(told.standing, ctx.now(), self.config.probation_max_s)], told.by, ctx)
 
     async def _believe(self, beliefs: list[Belief | None], by: str, ctx: Context) -> None:
-        if self._electorate is not None and not self._electorate.votes(by, ctx.sender_key or None):
+        if self._electorate is not None and not self._electorate.votes(node_of(by), ctx.sender_key or None):
             return
         for belief in beliefs:
             if belief is not None:
@@ -353,7 +356,7 @@ class Healer(Agent):
                 answered.add(answer.by)
         if not self._is_from(ctx, answer.by, answer.by_epoch):
             return
-        self._answered.add(answer.by)
+        self._answered.add(node_of(answer.by))
         longest_s = self.config.probation_max_s
         await self._believe([from_belief(one, ctx.now(), longest_s) for one in answer.standings], answer.by, ctx)
 
@@ -389,6 +392,8 @@ class Healer(Agent):
                 if effect.warning:
                     ctx.log.warning(effect.warning)
                 await self.write(effect.record, ctx)
+                if effect.record.outcome == TRUSTED and (trusted := bus_of(ctx).shared(HealingHooks).trusted):
+                    await trusted(effect.record.trouble.life.peer)
             case Tell():
                 with suppress(AgentBusError):
                     told = to_belief(effect.belief, ctx.now())
@@ -456,11 +461,15 @@ class Healer(Agent):
         """Publish an entry of the healing log at once, and queue the entry for durable storage."""
         action = to_action(record, ctx.node, ctx.epoch)
         self._journal.add(action)
+        self._store_soon(ctx)
         ctx.log.info("healing", fault=action.fault, action=action.action, outcome=action.outcome, reason=action.reason)
         with suppress(AgentBusError):
             await ctx.publish(action, topic=f"{action.action}.{ctx.node}")
 
-    @every(TICK_S)
+    def _store_soon(self, ctx: Context) -> None:
+        if self._journal.first(ctx.now()) is not None and (self._storing is None or self._storing.done()):
+            self._storing = asyncio.get_running_loop().create_task(self._store(ctx), name="healing: store the log")
+
     async def _store(self, ctx: Context) -> None:
         while (action := self._journal.first(ctx.now())) is not None:
             try:

@@ -7,12 +7,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from ..errors import AgentBusError, ModelRefused, RequestFailed, Unauthorized, said
+
 AT_ONCE = 1_000
 """The minimum number of agents that one poll may check."""
 LOOKS = 10
 """The number of polls in which a pass over mostly idle agents completes, however many agents there are."""
 CHANGED = 4
 """One poll returns at most one in `CHANGED` of the agents that it may check, because copying counters is slow."""
+_ANSWERS = (RequestFailed, Unauthorized, ModelRefused)
+"""The errors with which a healthy handler declines a message, or reports that another agent has failed."""
 
 
 @dataclass(slots=True)
@@ -33,6 +37,9 @@ class Counters:
         busy_s: Seconds spent in handlers, including the time that they waited.
         last_error: The message of the last failure.
         lost: An upper bound on the durable events that the stream's limits dropped before they were handled.
+        broken: The refused messages whose error concerns the agent's own resources, such as its storage or its model.
+            Deliberate refusals and failed requests to other agents do not count.
+        retried: The failed and broken messages that were further attempts at a durable event.
     """
 
     received: int = 0
@@ -47,6 +54,19 @@ class Counters:
     last_error: str = ""
     limited: int = 0
     lost: int = 0
+    broken: int = 0
+    retried: int = 0
+
+    def note_error(self, error: Exception) -> None:
+        """Record the exception of a handler. The caller has counted its message as failed or refused."""
+        self.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+        if isinstance(error, AgentBusError) and not isinstance(error, _ANSWERS):
+            self.broken += 1
+
+    def note_retry(self, error: Exception) -> None:
+        """Record that a further attempt at a durable event has raised an exception."""
+        if not isinstance(error, _ANSWERS):
+            self.retried += 1
 
     @property
     def errors(self) -> int:
@@ -73,6 +93,8 @@ class Counters:
             self.last_error,
             self.limited,
             self.lost,
+            self.broken,
+            self.retried,
         )
 
 

@@ -57,6 +57,8 @@ def _of_turns(requests: Counters, deliveries: Counters, outcomes: Counters) -> C
         received=deliveries.received + outcomes.received,
         failed=outcomes.failed + deliveries.failed,
         refused=outcomes.refused + deliveries.refused,
+        broken=outcomes.broken + deliveries.broken,
+        retried=deliveries.retried,
         dropped=requests.dropped,
         malformed=requests.malformed + deliveries.malformed,
         limited=requests.limited,

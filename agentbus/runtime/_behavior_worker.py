@@ -26,7 +26,7 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._middleware import Handler
 from ..bidding._job_records import JobRecords
-from ..errors import SchemaMismatch, Unauthorized, said
+from ..errors import SchemaMismatch, Unauthorized
 from ..limits import FLOOD, Bucket, Buckets, Limits
 from ..messaging._accepted_request_tracking import HandlerTask
 from ..messaging._inbound_message import Inbound
@@ -274,7 +274,7 @@ class BehaviorWorker(ABC):
 
     def failed(self, error: Exception) -> None:
         """Counts a failure and reports it."""
-        self.counters.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+        self.counters.note_error(error)
         self.host.failed(self.spec.name, error)
 
     def parse(self, inbound: Inbound, index: int) -> Message:

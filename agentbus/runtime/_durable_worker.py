@@ -344,6 +344,8 @@ class DurableWorker(BehaviorWorker):
             self.counters.refused += 1
         else:
             self.counters.failed += 1
+        if attempts.begun > 1:
+            self.counters.note_retry(error)
         now_s = self._now_s()
         if attempts is _FIRST:  # `_FIRST` has no timestamp
             attempts = Attempts().next(now_s)

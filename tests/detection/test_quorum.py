@@ -284,13 +284,56 @@ def test_whoever_has_decided_answers_who_has_not() -> None:
     assert machine.handle(asked, 3.0) == []  # not more often than it would anyway
 
 
-def test_nobody_accuses_the_own_node_or_looks_again_at_it() -> None:
+def test_a_node_accuses_its_own_agent_but_neither_checks_it_nor_counts_as_a_witness() -> None:
     machine = quorum(1)
-    assert machine.handle(Accuse(case(1)), 0.0) == []
+    (published,) = machine.handle(Accuse(case(1)), 0.0)
+    assert isinstance(published, Publish)
+    assert quorum(2).handle(published.vote, 0.0) == [Reproduce(case(1), "n-1")]
     assert machine.handle(vote(2, case(1), accuses=True), 0.0) == []
     for by in (3, 4):
         machine.handle(vote(by, case(1)), 0.0)
     assert len(convicted(machine.handle(vote(5, case(1)), 0.0))) == 1
+
+
+def test_false_accusations_of_an_own_agent_convict_the_accuser() -> None:
+    machine = quorum(config=VerdictConfig(faulty=1))
+    for evidence in "abc":
+        machine.handle(vote(1, case(1, evidence), accuses=True), 0.0)
+        for by in (2, 3):
+            machine.handle(vote(by, case(1, evidence), confirm=False), 0.0)
+    assert [(verdict.kind, verdict.node) for verdict in machine.verdicts()] == [(FALSE_ACCUSER, "n-1")]
+
+
+def test_a_lifted_verdict_returns_only_through_the_votes_of_a_later_round() -> None:
+    machine, first = quorum(config=VerdictConfig(faulty=1)), case(1)
+    for by in (2, 3):
+        machine.handle(vote(by, first), 0.0)
+    assert machine.lift(first.accused, first.kind, 10.0) == []
+    for by in (2, 3, 4):
+        assert machine.handle(vote(by, first, accuses=True, number=9), 11.0) == []
+    assert not machine.convicted(first.accused)
+    machine.handle(Accuse(first), 12.0)
+    assert convicted(machine.handle(vote(2, first._replace(round=1), number=10), 12.0))
+
+
+def test_a_round_that_was_decided_before_the_lift_convicts_at_the_lift() -> None:
+    machine, first = quorum(config=VerdictConfig(faulty=1)), case(1)
+    for about in (first, first._replace(round=1)):
+        for by in (2, 3):
+            machine.handle(vote(by, about), 0.0)
+    assert convicted(machine.lift(first.accused, first.kind, 1.0))
+    assert machine.lift(first.accused, first.kind, 2.0) == []
+
+
+def test_a_newcomer_catches_up_with_the_round_of_the_other_nodes() -> None:
+    machine, third = quorum(config=VerdictConfig(faulty=1)), case(1)._replace(round=2)
+    assert machine.handle(vote(2, third._replace(round=2**64 - 1), accuses=True), 0.0) == []
+    assert machine.handle(vote(2, third, accuses=True), 0.0) == [Reproduce(third, "n-2")]
+    assert convicted(machine.handle(Found(third, Finding.CONFIRMED), 0.0))
+    machine.lift(third.accused, third.kind, 1.0)
+    (published,) = machine.handle(Accuse(case(1)), 2.0)
+    assert isinstance(published, Publish)
+    assert published.vote.case.round == 3
 
 
 def test_knobs_that_would_let_one_decide_are_refused() -> None:

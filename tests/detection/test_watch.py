@@ -201,8 +201,55 @@ def test_loads_are_what_happened_since_the_report_before() -> None:
     assert [value.measure for value in measured([idle], "n", 1, CONFIG)] == ["queue"]
 
 
+@pytest.mark.parametrize(
+    ("others", "rate", "messages", "suspected"),
+    [
+        ([0.0, 0.0], 0.5, 10, True),
+        ([0.0, 0.0], 0.2, 100, False),
+        ([0.2, 0.2], 0.5, 10, False),
+        ([], 1.0, 10, True),
+        ([], 0.8, 10, False),
+        ([0.0, 0.0], 1 / 3, 3, False),  # four failures can be chance
+        ([0.0, 0.0], 1 / 3, 0, True),  # earlier releases do not report the number of messages
+    ],
+)
+def test_error_rates_are_checked_with_few_busy_peers(
+    others: list[float], rate: float, messages: int, suspected: bool
+) -> None:
+    nodes = Nodes(4)
+    watch = Watch("n-0", nodes, CONFIG)
+    found: list[Suspicion] = []
+    for step in range(4):
+        for peer, value in zip(nodes.peers[1:], [rate, *others], strict=False):
+            watch.take([Measured(peer.id, peer.node, "errors", value, "g", ERRING, 0.05, messages)], step * STEP_S)
+        found = watch.suspicions(step * STEP_S)
+    assert [one.node for one in found] == (["n-1"] if suspected else [])
+
+
+def test_a_monitor_denies_an_accusation_only_below_the_floor() -> None:
+    world = World(config=WatchConfig(monitors=5))
+    world.step([0.1] * 11 + [0.01], 20)
+    assert (world.finding(3), world.finding(11)) == (Finding.UNKNOWN, Finding.DENIED)
+
+
+def test_load_patience_delays_the_suspicion_of_a_slow_agent() -> None:
+    world, slow = World(config=WatchConfig(load_patience=4.0)), [0.1] * 11 + [2.0]
+    assert world.step(slow, 12) == set()
+    assert world.step(slow) == {(SLOW, "w-11")}
+
+
+def test_error_rates_count_only_the_agent_s_own_failures_and_overflow_counts_as_queue() -> None:
+    counters = Counters(received=20, handled=4, failed=1, refused=5, broken=1, malformed=10, dropped=9, limited=2)
+    load = Rates().of(AgentStatistics(name="w", state="running", restarts=0, queued=3, behaviors={"hear": counters}))
+    assert (load.error_rate, load.messages, load.queued) == (0.2, 10, 10)
+
+
 def test_knobs_that_make_no_sense_are_refused() -> None:
     with pytest.raises(ConfigurationError, match="stale"):
         WatchConfig(report_s=5.0, stale_s=6.0)
     with pytest.raises(ConfigurationError, match="ratio"):
         WatchConfig(ratio=1.0)
+    with pytest.raises(ConfigurationError, match="monitors=2"):
+        WatchConfig(monitors=2)
+    with pytest.raises(ConfigurationError, match="load_patience"):
+        WatchConfig(load_patience=0.5)

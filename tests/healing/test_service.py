@@ -113,7 +113,7 @@ def test_a_failed_node_is_hosted_elsewhere_once_and_is_on_probation_when_it_is_b
         await sim.sleep(3.0)
         assert len(fleet.rehosted) == 1
         target, agent, node = fleet.rehosted[0]
-        assert (agent, node) == ("", "n2")
+        assert (agent, node) == ("worker", "n2")
         assert target != "n2"
         await fleet.anew("n2")
         await sim.sleep(1.0)

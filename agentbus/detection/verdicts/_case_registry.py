@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from math import inf
 
+from ..._subjects import node_of
 from ...peers import PeerId
 from ._config import VerdictConfig
 from ._model import Case, Finding, Vote, Witness
@@ -40,12 +41,15 @@ class CaseState:
         """Add a vote, and return whether it is new.
 
         A voter that votes both ways counts on both sides. This is safe, because each side also needs an honest voter.
+        An accusation from the accused agent's own node has an author, but counts on neither side.
         """
         known = self.numbers.get(vote.by.id, -1)
         self.numbers[vote.by.id] = max(known, vote.number)
         side = self.confirmed if vote.finding is Finding.CONFIRMED else self.denied
-        new = vote.by.node not in side
-        side[vote.by.node] = None
+        node = node_of(vote.by.node)
+        new = node not in side and node != node_of(self.case.node)
+        if new:
+            side[node] = None
         if vote.accuses and vote.finding is Finding.CONFIRMED and vote.by not in self.authors:
             self.authors[vote.by] = False
             new = True
@@ -71,7 +75,7 @@ class CaseRegistry:
 
     def open(self, case: Case, opener: str, now: float) -> CaseState | None:
         """Open a case. Return None if too many cases are open in total, or from this accuser."""
-        config = self._config
+        config, opener = self._config, node_of(opener)
         begun = sum(track.opener == opener and not track.decided for track in self._tracks.values())
         if begun >= config.author_cases or len(self._tracks) >= config.max_cases:
             return None
@@ -86,12 +90,16 @@ class CaseRegistry:
         """Return the time at which a case expires."""
         return track.opened + (self._config.memory_s if track.decided else self._config.case_s)
 
+    def close(self, track: CaseState) -> None:
+        """Remove a case, and remember its votes so that a replay cannot reopen it."""
+        del self._tracks[track.case]
+        for voter, number in track.numbers.items():
+            self._floors[voter] = max(number, self._floors.pop(voter, -1))
+        while len(self._floors) > MAX_FLOORS:
+            del self._floors[next(iter(self._floors))]
+
     def expire(self, now: float) -> None:
         """Remove the expired cases."""
         for track in self:
             if self.end(track) <= now:
-                del self._tracks[track.case]
-                for voter, number in track.numbers.items():
-                    self._floors[voter] = max(number, self._floors.pop(voter, -1))
-        while len(self._floors) > MAX_FLOORS:
-            del self._floors[next(iter(self._floors))]
+                self.close(track)

@@ -10,6 +10,8 @@ With at most f lying nodes, these invariants hold:
   from their author and denied them.
 * Votes only accumulate. Nodes that have received the same votes, in any order, reach the same verdicts.
 * A node has one vote per side. It cannot vote on its own agents, or while it is not considered alive in that epoch.
+  It can accuse its own agents, but f + 1 other nodes must then confirm the fault.
+* After a verdict has ended, only the votes of a later round can convict the agent again.
 * Memory is bounded in size and time.
 """
 
@@ -20,12 +22,18 @@ from math import inf
 
 from agentbus._backoff import backoff_s
 
+from ..._subjects import node_of
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
 from .._live_agent_cache import LiveAgents
 from ._case_registry import CaseRegistry, CaseState
 from ._config import VerdictConfig
 from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Vote, Witness
+
+MAX_ROUNDS_AHEAD = 1024
+"""A node that has missed verdicts also checks the cases of later rounds. This limit keeps a liar from using up all
+round numbers.
+"""
 
 
 class Quorum:
@@ -46,6 +54,7 @@ class Quorum:
         self.docket = CaseRegistry(config)
         self._living = LiveAgents.of(peers)
         self._convicted: dict[tuple[PeerId, str], Verdict] = {}
+        self._rounds: dict[tuple[PeerId, str], int] = {}  # the round of the verdict, or else the first open round
         self._charges: dict[PeerId, deque[tuple[float, frozenset[str]]]] = {}
         self._number = 0
         self._out: list[Effect] = []
@@ -113,14 +122,33 @@ class Quorum:
         """Return the remembered verdicts, oldest first."""
         return list(self._convicted.values())
 
+    def lift(self, agent: PeerId, kind: str, now: float) -> list[Effect]:
+        """End a verdict and close its cases, so that the agent can be convicted of this kind of fault again.
+
+        Other nodes may have ended the verdict earlier, and may already have decided the next round. The effects then
+        contain the new verdict.
+        """
+        if self._convicted.pop((agent, kind), None) is None:
+            return []
+        self._set_round(agent, kind, self._round(agent, kind) + 1)
+        for track in self.docket:
+            if self._is_ended(track.case):
+                self.docket.close(track)
+            elif (track.case.accused, track.case.kind) == (agent, kind):
+                self._tally(track, now)
+        return self._effects()
+
     # -- events ----------------------------------------------------------------------------------------------------
 
     def _hear(self, vote: Vote, now: float) -> None:
         case, by = vote.case, vote.by
-        # Step 1: ignore votes about the voter's own node, and votes from agents that are not alive. This node's own
-        # votes were counted when it cast them.
+        # Step 1: ignore votes from agents that are not alive, and votes about the voter's own node unless they accuse.
+        # This node's own votes were counted when it cast them.
         nodes = self._living.nodes()
-        if vote.finding is Finding.UNKNOWN or by.node in (self.me.node, case.node) or nodes.get(by.id) != by.node:
+        if vote.finding is Finding.UNKNOWN or by.node == self.me.node or nodes.get(by.id) != by.node:
+            return
+        accuses = vote.accuses and vote.finding is Finding.CONFIRMED
+        if self._is_ended(case) or (node_of(by.node) == node_of(case.node) and not accuses):
             return
         # Step 2: find the case, or open it. A late vote must not open a case that was closed.
         track = self.docket.get(case)
@@ -141,10 +169,9 @@ class Quorum:
             self._say(track, now)
 
     def _accuse(self, case: Case, now: float) -> None:
-        if self.convicted(case.accused, case.kind) or case.node == self.me.node:
+        if self.convicted(case.accused, case.kind) or self._living.nodes().get(case.accused) != case.node:
             return
-        if self._living.nodes().get(case.accused) != case.node:
-            return
+        case = case._replace(round=self._round(case.accused, case.kind))
         if self._stands_behind(case, now) is not None:
             return
         track = self.docket.get(case) or self.docket.open(case, self.me.node, now)
@@ -171,6 +198,18 @@ class Quorum:
         out, self._out = self._out, []
         return out
 
+    def _round(self, agent: PeerId, kind: str) -> int:
+        return self._rounds.get((agent, kind), 0)
+
+    def _set_round(self, agent: PeerId, kind: str, number: int) -> None:
+        self._rounds.pop((agent, kind), None)
+        self._rounds[agent, kind] = number
+        if len(self._rounds) > self.config.max_convicted:
+            del self._rounds[next(iter(self._rounds))]
+
+    def _is_ended(self, case: Case) -> bool:
+        return case.round < self._round(case.accused, case.kind)
+
     def _is_settled(self, track: CaseState) -> bool:
         return track.decided or self.convicted(track.case.accused, track.case.kind)
 
@@ -191,18 +230,19 @@ class Quorum:
         return None
 
     def _look(self, track: CaseState, now: float) -> None:
-        if track.case.node == self.me.node or track.mine is not None or track.busy or track.retry_at < inf:
+        case = track.case
+        if node_of(case.node) == node_of(self.me.node) or track.mine is not None or track.busy or track.retry_at < inf:
             return
-        if track.tries >= self.config.tries:
+        if track.tries >= self.config.tries or case.round > self._round(case.accused, case.kind) + MAX_ROUNDS_AHEAD:
             return
-        behind_s = self._stands_behind(track.case, now, before=track.case.evidence)
+        behind_s = self._stands_behind(case, now, before=case.evidence)
         if behind_s is not None:
             track.retry_at = behind_s
             return
         track.busy = True
         track.tries += 1
         author = next(iter(track.authors), None)
-        self._out.append(Reproduce(track.case, author.node if author else track.opener))
+        self._out.append(Reproduce(case, node_of(author.node) if author else track.opener))
 
     def _vote(self, track: CaseState, finding: Finding, now: float) -> None:
         track.mine = finding
@@ -239,9 +279,11 @@ class Quorum:
         case, quorum = track.case, self.config.quorum
         if len(track.confirmed) >= quorum:
             track.decided = True
+            if case.round > self._round(case.accused, case.kind) and not self.convicted(case.accused, case.kind):
+                self._set_round(case.accused, case.kind, case.round)  # This node has missed the earlier verdicts.
             self._convict(case.kind, case.accused, case.node, case.evidence, track.confirmed)
         for author, counted in track.authors.items():
-            against = frozenset(track.denied) - {author.node}
+            against = frozenset(track.denied) - {node_of(author.node)}
             if counted or len(against) < quorum:
                 continue
             track.decided = True

@@ -32,16 +32,19 @@ class Case(NamedTuple):
         node: the node that hosts the agent.
         evidence: the data that a `Reproducer` needs to check the accusation. The voting protocol does not interpret
             this string.
+        round: the number of earlier verdicts of this kind against the agent that have ended. `Quorum` sets this field,
+            so that the votes for an ended verdict cannot convict the agent again.
     """
 
     kind: str
     accused: PeerId
     node: str
     evidence: str
+    round: int = 0
 
 
 class Witness(NamedTuple):
-    """The agent that votes on behalf of its node. Each node has one vote."""
+    """The agent that votes on behalf of its node. Each node has one vote, which its worker processes share."""
 
     id: PeerId
     node: str
@@ -86,7 +89,9 @@ Event = Vote | Accuse | Found
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """A quorum's decision that an agent is faulty. The decision is final until the agent's node restarts.
+    """A quorum's decision that an agent is faulty. The decision holds until the agent's node restarts.
+
+    A verdict that is based on measurements also ends with the agent's probation.
 
     Attributes:
         kind: the kind of fault.

@@ -28,6 +28,11 @@ class WatchConfig:
         fanout: the number of nodes that receive each load report, or 0 for all nodes. With a fanout of k, each report
             costs k messages, whatever the size of the fleet. The recipients are drawn at random each time, so in a
             fleet of n nodes, `stale_s` should be at least 3 * report_s * n / k.
+        monitors: the number of nodes that measure each node, or 0 for all nodes. Unlike with `fanout`, a node always
+            sends its reports to the same nodes, and only those nodes probe it. The cost per node and the time to a
+            verdict then do not depend on the size of the fleet. Use at least 2 f + 1 and at least `least`, and give the
+            `Detection` agent the same name on all nodes. This setting takes precedence over `fanout`. With monitors,
+            the services of self-healing are not measured, and an idle node reports only every `stale_s` / 4 seconds.
         deviations: sets the first limit, which is median + deviations * 1.4826 * MAD. The median and the MAD (median
             absolute deviation) are computed from the other agents' values. The factor 1.4826 converts the MAD of a
             normal distribution to its standard deviation (Hampel 1974).
@@ -38,9 +43,12 @@ class WatchConfig:
         alpha: the weight of the newest value in the exponentially weighted mean that `z` refers to.
         warm: the limit that `z` sets applies only after this many normal values have been measured for the agent.
         least: an agent is compared with its group only if at least this many other agents of the group have a recent
-            value (see `stale_s`).
+            value (see `stale_s`). With fewer agents, only error rates are checked. An error rate is then abnormal above
+            25% and three times the other agents' median, or above 90% if no other agent has a recent value.
         persist_s: an agent is accused only after its values have been outliers for this many seconds without a break,
             and for at least 3 measurements in a row.
+        load_patience: for the faults "slow" and "overloaded", `persist_s` and the 3 measurements are multiplied by this
+            factor. A factor above 1 tolerates bursts of work.
         silent_s: a live node counts as silent if no load report and no reply to a probe has arrived from it for this
             many seconds. The time must be long enough for `Membership` to detect a dead node first. If this node
             receives nothing from any node for a quarter of this time (but at least 4 * report_s), it assumes that its
@@ -58,6 +66,7 @@ class WatchConfig:
     report_s: float = 0.5
     probe_s: float = 0.25
     fanout: int = 0
+    monitors: int = 0
     deviations: float = 6.0
     ratio: float = 3.0
     z: float = 4.0
@@ -65,6 +74,7 @@ class WatchConfig:
     warm: int = 8
     least: int = 4
     persist_s: float = 1.5
+    load_patience: float = 1.0
     silent_s: float = 10.0
     stale_s: float = 6.0
     lag_s: float = 0.5
@@ -82,5 +92,11 @@ class WatchConfig:
             raise ConfigurationError(
                 f"stale_s={self.stale_s}: use at least two reports, {2 * self.report_s}, or every value will be stale"
             )
+        if self.monitors < 0 or 0 < self.monitors < self.least:
+            raise ConfigurationError(
+                f"monitors={self.monitors} is too small. Use at least {self.least}, or 0 for all nodes."
+            )
+        if self.load_patience < 1.0:
+            raise ConfigurationError(f"load_patience={self.load_patience} is too small. Use 1 or more.")
         if self.ratio <= 1.0 or self.deviations <= 0 or not 0.0 < self.alpha < 1.0 or self.least < 3:
             raise ConfigurationError(f"{self}: ratio > 1, deviations > 0, 0 < alpha < 1, least >= 3")

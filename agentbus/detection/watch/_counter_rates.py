@@ -16,7 +16,7 @@ class Rates:
     """Computes each agent's load from the change in its counters."""
 
     def __init__(self) -> None:
-        self._before: dict[str, tuple[int, int, float]] = {}
+        self._before: dict[str, tuple[int, int, int, float]] = {}
 
     def since(self, statistics: NodeStatistics) -> list[Load]:
         """Return the load of each agent since the previous call. Only messages count, and timer ticks do not."""
@@ -26,16 +26,16 @@ class Rates:
 
     def of(self, agent: AgentStatistics) -> Load:
         """Return the load of one agent since the previous call for that agent."""
-        counts, old = _counts(agent), self._before.get(agent.name, (0, 0, 0.0))
+        counts, old = _counts(agent), self._before.get(agent.name, (0, 0, 0, 0.0))
         self._before[agent.name] = counts
-        handled, errors, busy_s = counts[0] - old[0], counts[1] - old[1], counts[2] - old[2]
-        done = handled + errors
+        done, errors, dropped, busy_s = counts[0] - old[0], counts[1] - old[1], counts[2] - old[2], counts[3] - old[3]
         return Load(
             agent=agent.name,
             group=_group(agent),
             latency_s=busy_s / done if done > 0 else -1.0,
             error_rate=errors / done if done > 0 else -1.0,
-            queued=agent.queued,
+            queued=agent.queued + max(0, dropped),
+            messages=max(0, done),
         )
 
     def forget(self, name: str) -> None:
@@ -43,11 +43,17 @@ class Rates:
         self._before.pop(name, None)
 
 
-def _counts(agent: AgentStatistics) -> tuple[int, int, float]:
+def _counts(agent: AgentStatistics) -> tuple[int, int, int, float]:
+    """Return the numbers of ended, failed and dropped messages, and the seconds spent in handlers.
+
+    Malformed messages and messages above a sender's rate limit do not count, because they are the sender's fault. A
+    durable event fails only once, so that the retries of one bad event cannot convict an agent.
+    """
     heard = [counters for counters in agent.behaviors.values() if counters.received]
     return (
-        sum(counters.handled for counters in heard),
-        sum(counters.errors + counters.dropped for counters in heard),
+        sum(counters.handled + counters.failed + counters.refused - counters.retried for counters in heard),
+        sum(counters.failed + counters.broken - counters.retried for counters in heard),
+        sum(counters.dropped - counters.limited for counters in heard),
         sum(counters.busy_s for counters in heard),
     )
 
@@ -64,6 +70,7 @@ def measured(loads: Iterable[Load], node: str, epoch: int, config: WatchConfig) 
         if load.latency_s >= 0:
             values.append(Measured(agent, node, LATENCY, load.latency_s, load.group, SLOW, config.latency_floor_s))
         if load.error_rate >= 0:
-            values.append(Measured(agent, node, ERRORS, load.error_rate, load.group, ERRING, config.error_floor))
+            rate, floor = load.error_rate, config.error_floor
+            values.append(Measured(agent, node, ERRORS, rate, load.group, ERRING, floor, load.messages))
         values.append(Measured(agent, node, QUEUE, load.queued, load.group, OVERLOADED, config.queue_floor))
     return values

@@ -17,6 +17,7 @@ from collections.abc import Container, Iterable, Mapping
 from math import inf
 from typing import NamedTuple
 
+from ..._subjects import node_of
 from ...faults import OVERLOADED, SILENT
 from ...peers import PeerId, PeerView
 from .._live_agent_cache import LiveAgents
@@ -77,7 +78,7 @@ class Watch:
     """The state machine that finds abnormal agents on the basis of the measurements that one node has collected.
 
     Args:
-        node: this node's name. A node never suspects its own agents.
+        node: this node's name. A node never suspects its own agents, nor those of its other worker processes.
         peers: the live agents.
         config: the settings.
     """
@@ -141,6 +142,16 @@ class Watch:
                 self._new.append(key)
             history.last, history.at, history.fresh = value, now, True
 
+    def keep_heard(self, nodes: Container[str]) -> None:
+        """Stop expecting reports from all nodes except these."""
+        self._heard = {who: at for who, at in self._heard.items() if who.node in nodes}
+
+    def convicted(self, kind: str, agent: PeerId) -> None:
+        """Record a verdict. A further accusation of this kind then needs new measurements."""
+        for (known, _), history in self._histories.items():
+            if known == agent and history.last.kind == kind:
+                history.forget()
+
     # -- conclusions -----------------------------------------------------------------------------------------------
 
     def suspicions(self, now: float) -> list[Suspicion]:
@@ -152,12 +163,10 @@ class Watch:
         found = [
             Suspicion(history.last.kind, agent, history.last.node, measure)
             for (agent, measure), history in self._histories.items()
-            if history.last.node != self._node
-            and now - history.at <= self.config.stale_s
-            and history.is_far(self.config, now)
+            if history.far and now - history.at <= self.config.stale_s and history.is_far(self.config, now)
         ]
         silent = [Suspicion(SILENT, who.id, who.node, SILENCE) for who in self._silent(now)]
-        return found + silent
+        return [one for one in found + silent if node_of(one.node) != node_of(self._node)]
 
     def finding(self, kind: str, agent: PeerId, measure: str, now: float) -> Finding:
         """Check another node's accusation against this node's own measurements, and return a `Finding`."""
@@ -184,6 +193,8 @@ class Watch:
                 groups.setdefault((history.last.measure, history.last.group), []).append(history)
         resting = self._resting.counts(now) if groups else Counter[str]()
         for (measure, group), mates in groups.items():
+            if not any(history.fresh for history in mates):
+                continue
             values = [history.last.value for history in mates]
             if measure == QUEUE:  # Further zeros would not change the median.
                 values += [0.0] * min(resting[group], len(values) + LARGE)

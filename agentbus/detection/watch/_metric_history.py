@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from statistics import median
 
+from ...faults import OVERLOADED, SLOW
 from ._config import WatchConfig
-from ._model import Measured
+from ._model import ERRORS, Measured
 
 NORMAL = 1.4826
 """The factor that converts the median absolute deviation of a normal distribution to its standard deviation."""
@@ -16,6 +17,15 @@ SPREAD = 0.1
 """The minimum standard deviation, as a share of the mean. A few values may be nearly equal by chance."""
 LARGE = 16
 """The size above which a group counts as large."""
+FEW_PEERS_RATE = 0.25
+"""The lowest abnormal error rate if fewer than `WatchConfig.least` other agents of the group are busy."""
+NO_PEERS_RATE = 0.9
+"""The lowest abnormal error rate if no other agent of the group is busy."""
+EXCESS_FAILURES = 3.0
+"""By how many failures a run of high error rates must exceed what a rate of `FEW_PEERS_RATE` would explain.
+
+An agent with little work reports rates of 0 or 1, so a few occasional errors can form a run by chance.
+"""
 
 
 class GroupBaseline:
@@ -42,6 +52,17 @@ class GroupBaseline:
         others.remove(value)
         return self._describe(others) if len(others) >= self._config.least else None
 
+    def other_rates(self, value: float) -> tuple[float, float]:
+        """Like `others`, but for error rates, which have a natural scale and therefore need no large group."""
+        if (found := self.others(value)) is not None:
+            return found
+        others = list(self._values)
+        others.remove(value)
+        if not others:
+            return 0.0, NO_PEERS_RATE
+        middle = median(others)
+        return middle, max(FEW_PEERS_RATE, self._config.ratio * middle)
+
     def _describe(self, values: Sequence[float]) -> tuple[float, float]:
         middle = median(values)
         spread = median(abs(value - middle) for value in values)
@@ -59,6 +80,7 @@ class History:
         far_since: the start of the current run of outliers, or `inf`.
         near_since: the start of the current run of clearly normal values, or `inf`.
         far: the number of outliers in the current run.
+        excess: for error rates, the number of failures in the current run that a tolerable rate does not explain.
         fresh: whether the newest value has yet to be classified.
     """
 
@@ -70,34 +92,42 @@ class History:
     far_since: float = inf
     near_since: float = inf
     far: int = 0
+    excess: float = 0.0
     fresh: bool = True
 
     def judge(self, fleet: GroupBaseline, config: WatchConfig, now: float) -> None:
         """Classify the newest value. Without enough peers, it is neither an outlier nor normal."""
-        value = self.last.value
-        others = fleet.others(value)
+        value, is_rate = self.last.value, self.last.measure == ERRORS
+        others = fleet.other_rates(value) if is_rate else fleet.others(value)
         if others is None:
             self.forget()
             return
         middle, top = others[0], max(others[1], self.last.floor)
-        if value > top and self._is_unlike_itself(value, config):
+        # A high error rate is not excused by the agent's past, such as an outage during which all copies failed.
+        if value > top and ((is_rate and value > FEW_PEERS_RATE) or self._is_unlike_itself(value, config)):
             self.far_since = min(self.far_since, now)
             self.near_since = inf
             self.far += 1
+            self.excess += (value - min(top, FEW_PEERS_RATE)) * self.last.messages if self.last.messages else inf
             return
-        self.far_since, self.far = inf, 0
-        self.near_since = min(self.near_since, now) if value <= (middle + top) / 2 else inf
+        self.far_since, self.far, self.excess = inf, 0, 0.0
+        # Each monitor compares the agent with different peers, so only the floor can show that an accusation is false.
+        normal = self.last.floor if config.monitors else (middle + top) / 2
+        self.near_since = min(self.near_since, now) if value <= normal else inf
         if value <= top:
             self._learn(value, config)
 
     def forget(self) -> None:
         """Reset both runs."""
         self.far_since = self.near_since = inf
-        self.far = 0
+        self.far, self.excess = 0, 0.0
 
     def is_far(self, config: WatchConfig, now: float, share: float = 1.0) -> bool:
         """Return whether the value has been an outlier for `share` of the required time."""
-        return self.far >= 3 * share and now - self.far_since >= config.persist_s * share
+        if self.last.kind in (SLOW, OVERLOADED):
+            share *= config.load_patience
+        lasts = self.far >= 3 * share and now - self.far_since >= config.persist_s * share
+        return lasts and self.excess >= EXCESS_FAILURES * share
 
     def is_near(self, config: WatchConfig, now: float) -> bool:
         """Return whether the value has been clearly normal for `persist_s`."""

@@ -11,9 +11,9 @@ from ...peers import PeerId
 LATENCY = "latency"
 """The mean duration of an agent's handlers, in seconds."""
 ERRORS = "errors"
-"""The share of an agent's messages that failed or were dropped."""
+"""The share of an agent's messages that failed. A refusal counts as an answer."""
 QUEUE = "queue"
-"""The number of messages in an agent's mailboxes."""
+"""The number of messages in an agent's mailboxes, plus those that were dropped since the previous report."""
 REPLY = "reply"
 """The round-trip time of a probe, in seconds."""
 LAG = "lag"
@@ -34,6 +34,7 @@ class Measured(NamedTuple):
             each other.
         kind: the kind of fault that the agent is accused of if the value is too large.
         floor: values below this limit are never abnormal. The limit has the same unit as `value`.
+        messages: the number of messages on which an error rate is based, or 0 if the number is unknown.
     """
 
     agent: PeerId
@@ -43,6 +44,7 @@ class Measured(NamedTuple):
     group: str = ""
     kind: str = SLOW
     floor: float = 0.0
+    messages: int = 0
 
 
 class Load(NamedTuple):
@@ -53,7 +55,8 @@ class Load(NamedTuple):
         group: the agent's group. Agents with the same behaviors form a group.
         latency_s: the mean seconds per message since the previous report. It is negative if there was no message.
         error_rate: the share of messages that failed. It is negative if there was no message.
-        queued: the number of waiting messages.
+        queued: the number of waiting messages, plus those that were dropped since the previous report.
+        messages: the number of messages that have ended since the previous report.
     """
 
     agent: str
@@ -61,6 +64,7 @@ class Load(NamedTuple):
     latency_s: float
     error_rate: float
     queued: int
+    messages: int = 0
 
     @property
     def rests(self) -> bool:

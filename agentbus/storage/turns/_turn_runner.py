@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from google.protobuf.message import Message
 
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, said
+from ...errors import AgentBusError
 from ...messaging._serialization import full_name
 from ...observability._counters import Counters
 from ...runtime._async_generator_cancellation import drive
@@ -93,7 +93,7 @@ def _count(turn: MeteredTurn, outcomes: Counters, error: Exception | None, *, ca
 
 def count_error(outcomes: Counters, error: Exception) -> None:
     """Count a turn that has failed or was refused."""
-    outcomes.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+    outcomes.note_error(error)
     if isinstance(error, AgentBusError):
         outcomes.refused += 1
     else:

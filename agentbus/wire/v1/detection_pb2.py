@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n agentbus/wire/v1/detection.proto\x12\x10\x61gentbus.wire.v1\"\xf7\x01\n\x04Vote\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x63\x63used\x18\x02 \x01(\t\x12\x15\n\raccused_epoch\x18\x03 \x01(\x04\x12\x14\n\x0c\x61\x63\x63used_node\x18\x04 \x01(\t\x12\x10\n\x08\x65vidence\x18\x05 \x01(\t\x12.\n\x07\x66inding\x18\x06 \x01(\x0e\x32\x1d.agentbus.wire.v1.VoteFinding\x12\n\n\x02\x62y\x18\x07 \x01(\t\x12\x10\n\x08\x62y_epoch\x18\x08 \x01(\x04\x12\x0f\n\x07\x62y_node\x18\t \x01(\t\x12\x0e\n\x06number\x18\n \x01(\x04\x12\x0f\n\x07\x61\x63\x63uses\x18\x0b \x01(\x08\x12\x11\n\tundecided\x18\x0c \x01(\x08\"\xdd\x01\n\nLoadReport\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\n\n\x02\x62y\x18\x03 \x01(\t\x12\r\n\x05lag_s\x18\x04 \x01(\x01\x12+\n\x06\x61gents\x18\x05 \x03(\x0b\x32\x1b.agentbus.wire.v1.AgentLoad\x12:\n\x07resting\x18\x06 \x03(\x0b\x32).agentbus.wire.v1.LoadReport.RestingEntry\x1a.\n\x0cRestingEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"`\n\tAgentLoad\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x11\n\tlatency_s\x18\x03 \x01(\x01\x12\x12\n\nerror_rate\x18\x04 \x01(\x01\x12\x0e\n\x06queued\x18\x05 \x01(\x04\"%\n\x05Probe\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\x04\"D\n\tProbeEcho\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\n\n\x02\x62y\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x04\"J\n\x06Scores\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x14\n\x0ctimestamps_s\x18\x03 \x03(\x01\x12\x0e\n\x06scores\x18\x04 \x03(\x01*`\n\x0bVoteFinding\x12\x1c\n\x18VOTE_FINDING_UNSPECIFIED\x10\x00\x12\x1a\n\x16VOTE_FINDING_CONFIRMED\x10\x01\x12\x17\n\x13VOTE_FINDING_DENIED\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n agentbus/wire/v1/detection.proto\x12\x10\x61gentbus.wire.v1\"\x86\x02\n\x04Vote\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x63\x63used\x18\x02 \x01(\t\x12\x15\n\raccused_epoch\x18\x03 \x01(\x04\x12\x14\n\x0c\x61\x63\x63used_node\x18\x04 \x01(\t\x12\x10\n\x08\x65vidence\x18\x05 \x01(\t\x12.\n\x07\x66inding\x18\x06 \x01(\x0e\x32\x1d.agentbus.wire.v1.VoteFinding\x12\n\n\x02\x62y\x18\x07 \x01(\t\x12\x10\n\x08\x62y_epoch\x18\x08 \x01(\x04\x12\x0f\n\x07\x62y_node\x18\t \x01(\t\x12\x0e\n\x06number\x18\n \x01(\x04\x12\x0f\n\x07\x61\x63\x63uses\x18\x0b \x01(\x08\x12\x11\n\tundecided\x18\x0c \x01(\x08\x12\r\n\x05round\x18\r \x01(\x04\"\xdd\x01\n\nLoadReport\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\n\n\x02\x62y\x18\x03 \x01(\t\x12\r\n\x05lag_s\x18\x04 \x01(\x01\x12+\n\x06\x61gents\x18\x05 \x03(\x0b\x32\x1b.agentbus.wire.v1.AgentLoad\x12:\n\x07resting\x18\x06 \x03(\x0b\x32).agentbus.wire.v1.LoadReport.RestingEntry\x1a.\n\x0cRestingEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"r\n\tAgentLoad\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x11\n\tlatency_s\x18\x03 \x01(\x01\x12\x12\n\nerror_rate\x18\x04 \x01(\x01\x12\x0e\n\x06queued\x18\x05 \x01(\x04\x12\x10\n\x08messages\x18\x06 \x01(\x04\"%\n\x05Probe\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\x04\"D\n\tProbeEcho\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\n\n\x02\x62y\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x04\"J\n\x06Scores\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x14\n\x0ctimestamps_s\x18\x03 \x03(\x01\x12\x0e\n\x06scores\x18\x04 \x03(\x01*`\n\x0bVoteFinding\x12\x1c\n\x18VOTE_FINDING_UNSPECIFIED\x10\x00\x12\x1a\n\x16VOTE_FINDING_CONFIRMED\x10\x01\x12\x17\n\x13VOTE_FINDING_DENIED\x10\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,20 +33,20 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LOADREPORT_RESTINGENTRY']._loaded_options = None
   _globals['_LOADREPORT_RESTINGENTRY']._serialized_options = b'8\001'
-  _globals['_VOTEFINDING']._serialized_start=811
-  _globals['_VOTEFINDING']._serialized_end=907
+  _globals['_VOTEFINDING']._serialized_start=844
+  _globals['_VOTEFINDING']._serialized_end=940
   _globals['_VOTE']._serialized_start=55
-  _globals['_VOTE']._serialized_end=302
-  _globals['_LOADREPORT']._serialized_start=305
-  _globals['_LOADREPORT']._serialized_end=526
-  _globals['_LOADREPORT_RESTINGENTRY']._serialized_start=480
-  _globals['_LOADREPORT_RESTINGENTRY']._serialized_end=526
-  _globals['_AGENTLOAD']._serialized_start=528
-  _globals['_AGENTLOAD']._serialized_end=624
-  _globals['_PROBE']._serialized_start=626
-  _globals['_PROBE']._serialized_end=663
-  _globals['_PROBEECHO']._serialized_start=665
-  _globals['_PROBEECHO']._serialized_end=733
-  _globals['_SCORES']._serialized_start=735
-  _globals['_SCORES']._serialized_end=809
+  _globals['_VOTE']._serialized_end=317
+  _globals['_LOADREPORT']._serialized_start=320
+  _globals['_LOADREPORT']._serialized_end=541
+  _globals['_LOADREPORT_RESTINGENTRY']._serialized_start=495
+  _globals['_LOADREPORT_RESTINGENTRY']._serialized_end=541
+  _globals['_AGENTLOAD']._serialized_start=543
+  _globals['_AGENTLOAD']._serialized_end=657
+  _globals['_PROBE']._serialized_start=659
+  _globals['_PROBE']._serialized_end=696
+  _globals['_PROBEECHO']._serialized_start=698
+  _globals['_PROBEECHO']._serialized_end=766
+  _globals['_SCORES']._serialized_start=768
+  _globals['_SCORES']._serialized_end=842
 # @@protoc_insertion_point(module_scope)

@@ -16,7 +16,7 @@ VOTE_FINDING_CONFIRMED: VoteFinding
 VOTE_FINDING_DENIED: VoteFinding
 
 class Vote(_message.Message):
-    __slots__ = ("kind", "accused", "accused_epoch", "accused_node", "evidence", "finding", "by", "by_epoch", "by_node", "number", "accuses", "undecided")
+    __slots__ = ("kind", "accused", "accused_epoch", "accused_node", "evidence", "finding", "by", "by_epoch", "by_node", "number", "accuses", "undecided", "round")
     KIND_FIELD_NUMBER: _ClassVar[int]
     ACCUSED_FIELD_NUMBER: _ClassVar[int]
     ACCUSED_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,7 @@ class Vote(_message.Message):
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ACCUSES_FIELD_NUMBER: _ClassVar[int]
     UNDECIDED_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
     kind: str
     accused: str
     accused_epoch: int
@@ -41,7 +42,8 @@ class Vote(_message.Message):
     number: int
     accuses: bool
     undecided: bool
-    def __init__(self, kind: _Optional[str] = ..., accused: _Optional[str] = ..., accused_epoch: _Optional[int] = ..., accused_node: _Optional[str] = ..., evidence: _Optional[str] = ..., finding: _Optional[_Union[VoteFinding, str]] = ..., by: _Optional[str] = ..., by_epoch: _Optional[int] = ..., by_node: _Optional[str] = ..., number: _Optional[int] = ..., accuses: bool = ..., undecided: bool = ...) -> None: ...
+    round: int
+    def __init__(self, kind: _Optional[str] = ..., accused: _Optional[str] = ..., accused_epoch: _Optional[int] = ..., accused_node: _Optional[str] = ..., evidence: _Optional[str] = ..., finding: _Optional[_Union[VoteFinding, str]] = ..., by: _Optional[str] = ..., by_epoch: _Optional[int] = ..., by_node: _Optional[str] = ..., number: _Optional[int] = ..., accuses: bool = ..., undecided: bool = ..., round: _Optional[int] = ...) -> None: ...
 
 class LoadReport(_message.Message):
     __slots__ = ("node", "epoch", "by", "lag_s", "agents", "resting")
@@ -67,18 +69,20 @@ class LoadReport(_message.Message):
     def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., by: _Optional[str] = ..., lag_s: _Optional[float] = ..., agents: _Optional[_Iterable[_Union[AgentLoad, _Mapping]]] = ..., resting: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class AgentLoad(_message.Message):
-    __slots__ = ("agent", "group", "latency_s", "error_rate", "queued")
+    __slots__ = ("agent", "group", "latency_s", "error_rate", "queued", "messages")
     AGENT_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     LATENCY_S_FIELD_NUMBER: _ClassVar[int]
     ERROR_RATE_FIELD_NUMBER: _ClassVar[int]
     QUEUED_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
     agent: str
     group: str
     latency_s: float
     error_rate: float
     queued: int
-    def __init__(self, agent: _Optional[str] = ..., group: _Optional[str] = ..., latency_s: _Optional[float] = ..., error_rate: _Optional[float] = ..., queued: _Optional[int] = ...) -> None: ...
+    messages: int
+    def __init__(self, agent: _Optional[str] = ..., group: _Optional[str] = ..., latency_s: _Optional[float] = ..., error_rate: _Optional[float] = ..., queued: _Optional[int] = ..., messages: _Optional[int] = ...) -> None: ...
 
 class Probe(_message.Message):
     __slots__ = ("node", "number")

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 
 import pytest
 
 from agentbus import Agent, Node
 from agentbus.detection import Detection, quorum_of
+from agentbus.errors import HandlerFailed
 from agentbus.faults import LYING
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership
@@ -19,6 +20,7 @@ from agentbus.security import Identity
 from agentbus.sharding import Journal, ShardJob, collect
 from agentbus.sharding import local as shards
 from agentbus.transports.nats._transport import NatsTransport
+from tests.healing.test_failing_copies import Copy, Job, Log
 from tests.sharding.world import Chain, batches, plain_loop
 from tests.transports.nats_world import until
 
@@ -120,3 +122,20 @@ async def test_a_fleet_works_convicts_a_liar_and_takes_a_second_life_back(worlds
         denied = {each.identity.node: each.denied for each in (*fleet.values(), second)}
         assert denied == dict.fromkeys(denied, 0)
         assert "Violation" not in world.log
+
+
+async def test_workers_that_share_an_identity_report_their_load_and_vote(worlds: Worlds) -> None:
+    world, log = worlds(), Log()
+    errors: dict[str, Exception] = {"ann--worker1": RuntimeError("the pool is closed")}
+    async with world.enroller(), AsyncExitStack() as stack:
+        held = {name: world.credentials(name, names=("*",)) for name in ("ann", "bob", "cyd")}
+        nodes: list[Node] = []
+        for name in ("ann--worker1", "ann--worker2", "bob--worker1", "bob--worker2", "cyd--worker1"):
+            agents = [Copy(errors, 1.0), *([] if nodes else [log])]
+            node = Node(identity=Identity(held[name[:3]]), name=name, agents=agents, healing=True)
+            nodes.append(await stack.enter_async_context(node))
+        async with asyncio.timeout(60.0):
+            while not log.first:
+                with suppress(HandlerFailed):
+                    await nodes[-1].request(Job(), Job, to="copy")
+        assert set(log.first) == {("probation", "ann--worker1")}
