@@ -97,7 +97,12 @@ class LoadObserver:
     """
 
     def __init__(
-        self, ctx: Context, me: Witness, gauges: Sequence[Gauges], watch: Watch, votes: Callable[[str], bool]
+        self,
+        ctx: Context,
+        me: Witness,
+        gauges: Sequence[Gauges],
+        watch: Watch,
+        votes: Callable[[str], bool] = lambda node: True,
     ) -> None:
         self._ctx = ctx
         self._me = me
@@ -203,7 +208,7 @@ class LoadObserver:
 
     # -- receiving -------------------------------------------------------------------------------------------------
 
-    def hear_report(self, report: LoadReport, now: float, *, to_all: bool) -> None:
+    def hear_report(self, report: LoadReport, now: float, *, to_all: bool = False) -> None:
         """Process another node's load report. The caller has verified its sender."""
         if report.node == self._me.node:
             return

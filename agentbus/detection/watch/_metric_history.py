@@ -80,8 +80,8 @@ class History:
         far_since: the start of the current run of outliers, or `inf`.
         near_since: the start of the current run of clearly normal values, or `inf`.
         far: the number of outliers in the current run.
-        excess: for error rates, the number of failures in the current run that a tolerable rate does not explain.
         fresh: whether the newest value has yet to be classified.
+        excess: for error rates, the number of failures in the current run that a tolerable rate does not explain.
     """
 
     last: Measured
@@ -92,8 +92,8 @@ class History:
     far_since: float = inf
     near_since: float = inf
     far: int = 0
-    excess: float = 0.0
     fresh: bool = True
+    excess: float = 0.0
 
     def judge(self, fleet: GroupBaseline, config: WatchConfig, now: float) -> None:
         """Classify the newest value. Without enough peers, it is neither an outlier nor normal."""
