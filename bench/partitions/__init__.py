@@ -2,5 +2,5 @@
 
 `run` builds the network (`network`), starts the servers (`servers`) and causes the `faults`. Each `host` process runs
 the `agents` and the `workloads`, and writes every call to the `history`. Afterwards, `promises` checks the history,
-`figures` measures its pauses, and `report` prints both.
+`figures` measures its pauses, `terms` measures the singleton's terms, and `report` prints the results.
 """

@@ -7,9 +7,10 @@ import json
 import time
 from collections.abc import AsyncIterator
 
+from google.protobuf.empty_pb2 import Empty
 from google.protobuf.wrappers_pb2 import StringValue as Text
 
-from agentbus import Agent, AgentBusError, Context, cooperative, on, rpc
+from agentbus import Agent, AgentBusError, Context, cooperative, every, on, on_start, rpc
 from agentbus.faults import Fault
 from agentbus.sharding import ShardWorker
 from agentbus.storage import CheckpointedAgent
@@ -134,3 +135,50 @@ class Counter(CheckpointedAgent):
             self._recorder.note("save", began_s=began_s, error=type(error).__name__, text=str(error))
             raise
         self._recorder.note("save", began_s=began_s)
+
+
+class Till(CheckpointedAgent):
+    """A singleton that lists the durable events. It numbers its attempts to save, so that every save is a write."""
+
+    singleton = True
+    checkpoint_every_s = 1.0
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+        self._events: list[str] = []
+        self._number = self._restored = 0
+        self._started = False
+
+    def snapshot(self) -> bytes:
+        return json.dumps([self._number, self._events]).encode()
+
+    def restore(self, state: bytes) -> None:
+        self._number, self._events = json.loads(state)
+        self._restored = self._number
+
+    @on_start
+    async def begin(self, ctx: Context) -> None:
+        self._started = True
+
+    @on(Text, durable="till")
+    async def book(self, event: Text, ctx: Context) -> None:
+        self._events.append(event.value)
+        self._recorder.note("booked", id=event.value, token=ctx.fencing_token)
+
+    @every(_STEP_S)
+    async def tick(self, ctx: Context) -> None:
+        self._recorder.note("tick", token=ctx.fencing_token)
+
+    @rpc(Empty, Text)
+    async def saved_events(self, _: Empty, ctx: Context) -> Text:
+        events = " ".join(self._events)
+        await self.save_checkpoint(ctx)
+        return Text(value=events)
+
+    async def save_checkpoint(self, ctx: Context) -> None:
+        """Record each save that succeeds. After a failed start, a save returns without a write."""
+        self._number += 1
+        began_s, token, number, restored = time.monotonic(), ctx.fencing_token, self._number, self._restored
+        await super().save_checkpoint(ctx)
+        if self._started:
+            self._recorder.note("till saved", began_s=began_s, token=token, number=number, restored=restored)

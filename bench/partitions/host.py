@@ -15,6 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.wrappers_pb2 import StringValue as Text
+
 from agentbus import Agent, Node
 from agentbus.healing import Healer, HealingConfig
 from agentbus.ledger import Ed25519, InBucket, Key, Kind, Ledger, Reader, Record, download, read_record, verify
@@ -27,7 +30,7 @@ from agentbus.storage import Bucket
 from agentbus.storage.leases import Holder, Leases
 
 from ..site_network import PatientNode
-from .agents import Counter, Courier, Desk, Tally, Writer
+from .agents import Counter, Courier, Desk, Tally, Till, Writer
 from .commands import commands
 from .history import FUNDS, HOSTS, VICTIM, Recorder
 from .network import SERVERS
@@ -76,9 +79,10 @@ class Host:
         self._spawn("workloads", self._workloads.run())
 
     async def stand_back(self) -> None:
-        """Leave the lease, the key ``long`` and the writing of the escrow ledger to host 1."""
+        """Leave the lease, the key ``long``, the singleton and the writing of the escrow ledger to host 1."""
         self._lease.leave()
         self.cancel("long key")
+        await self._node.remove("till")
         await self._node.remove(f"ledger-{self._name}")
 
     async def claim(self) -> None:
@@ -90,6 +94,7 @@ class Host:
     async def contend(self) -> None:
         """Undo `stand_back`."""
         await self._node.add(EscrowLedger(issuer=VICTIM), name=f"ledger-{self._name}")
+        await self._node.add(Till(self.recorder), name="till")
         await self.claim()
 
     async def rest(self) -> None:
@@ -99,11 +104,12 @@ class Host:
         await self._running["workloads"]
 
     async def report(self) -> None:
-        """Record the final state of the register, the escrow ledger, the sharded job and the audit log."""
+        """Record the final state of the register, escrow, the sharded job, the singleton and the audit log."""
         for kind, call in (
             ("confirmed read", self._workloads.confirmed_read),
             ("books", self._books),
             ("results", self._results),
+            ("till", self._till),
             ("log", self._verified_log),
         ):
             for _ in range(3):
@@ -148,6 +154,7 @@ class Host:
             "healer": healer,
             "desk": self._desk,
             "writer": Writer(self.recorder),
+            "till": Till(self.recorder),
             f"courier-{self._name}": Courier(self.recorder),
             f"tally-{self._name}": Tally(SHARDED_JOB),
             f"ledger-{self._name}": EscrowLedger(issuer=VICTIM),
@@ -171,6 +178,9 @@ class Host:
             await asyncio.sleep(2)
             outcome = await collect(self._node.transport, SHARDED_JOB, realm=REALM)
         return {"complete": outcome.complete, "results": [result.decode() for result in outcome.results()]}
+
+    async def _till(self, _: str) -> Facts:
+        return {"events": (await self._node.request(Empty(), Text, to="till")).value.split()}
 
     async def _verified_log(self, _: str) -> Facts:
         """Download the audit log as an auditor would, once a checkpoint covers its last record."""

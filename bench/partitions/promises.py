@@ -52,6 +52,8 @@ class Promise(Enum):
     BOOKS = "the books differ from the receipts"
     SHARDED_RESULTS = "the results of the sharded job differ from those of one loop"
     CHECKPOINT_RESTORED = "a successor does not restore the full count"
+    COUNTED_ONCE = "the singleton does not count a stored event exactly once"
+    ONE_HOLDER_SAVES = "two holders of the singleton both save"
     LOG_KEEPS_RECORDS = "the audit log drops, moves or repeats a record"
     LOG_VERIFIES = "the audit log does not verify"
     WORK_RESUMES = "work does not resume after a fault"
@@ -83,6 +85,7 @@ def check(history: History) -> list[Finding]:
     checks = (
         *(unhandled_events, _swaps, _confirmed_reads, _plain_reads, _watches, _leases, _handlers, _jobs_and_turns),
         *(_healing, _holds, _books, _sharded_results, _checkpoints, _audit_logs, _resumption, _replicas, _final_state),
+        *(_singleton_counts, _singleton_saves),
     )
     return sorted((finding for each in checks for finding in each(history)), key=lambda finding: finding.at_s)
 
@@ -286,6 +289,40 @@ def _audit_logs(history: History) -> Findings:
                 yield _found(Promise.LOG_KEEPS_RECORDS, append, f"{name} is in the log {counts[name]} times")
 
 
+# The singleton.
+
+
+def stored_events(history: History) -> set[str]:
+    """Return the events that are certainly stored. A failed publication is among them if a desk has received it."""
+    return {record["id"] for record in [*history.ok("publish"), *history.all("handled")]}
+
+
+def _singleton_counts(history: History) -> Findings:
+    stored, attempted = stored_events(history), {event["id"] for event in history.all("publish")}
+    for till in history.ok("till"):
+        counts = Counter[str](till["events"])
+        for name in sorted(stored | counts.keys()):
+            if counts[name] != 1 or name not in attempted:
+                yield _found(Promise.COUNTED_ONCE, till, f"{name} is counted {counts[name]} times")
+
+
+def _singleton_saves(history: History) -> Findings:
+    """The times cannot order two saves that overlap, but a later holder must have restored every successful save."""
+    saves = history.all("till saved")
+    known, restored = _Highest(saves, "token"), {save["token"]: save["restored"] for save in saves}
+    for save in saves:
+        token = save["token"]
+        if token < (newest := known.before(save.began_s)):
+            yield _found(Promise.ONE_HOLDER_SAVES, save, f"token {token} saved after token {newest}")
+        elif any(newer > token and number < save["number"] for newer, number in restored.items()):
+            yield _found(Promise.ONE_HOLDER_SAVES, save, f"a later holder lacks save {save['number']} of token {token}")
+
+
+def singleton_saved(history: History, since_s: float, until_s: float = float("inf")) -> bool:
+    """Return whether the singleton has saved on any host within these times."""
+    return any(history.succeeded("till saved", host, since_s, until_s) for host in HOSTS)
+
+
 # The run as a whole.
 
 
@@ -294,6 +331,9 @@ def _resumption(history: History) -> Findings:
         if not history.succeeded(kind, host, episode.healed_s, episode.until_s):
             errors = [record.error for record in history.all(kind, host) if episode.contains(record.ended_s)]
             yield Finding(Promise.WORK_RESUMES, episode.until_s, f"{host}: {kind} {''.join(errors[-1:])}".strip())
+    for episode in history.episodes():
+        if not singleton_saved(history, episode.healed_s, episode.until_s):
+            yield Finding(Promise.WORK_RESUMES, episode.until_s, "the singleton does not save")
 
 
 def _replicas(history: History) -> Findings:
@@ -306,7 +346,7 @@ def _replicas(history: History) -> Findings:
 def _final_state(history: History) -> Findings:
     """Several checks need the final state, so a history without it must not pass."""
     end_s = max((episode.until_s for episode in history.episodes()), default=0.0) + 1
-    for kind, host in product(("books", "results", "log", "successor"), HOSTS):
+    for kind, host in product(("books", "results", "till", "log", "successor"), HOSTS):
         if not history.ok(kind, host):
             errors = [record["text"] for record in history.all(kind, host)]
             yield Finding(Promise.FINAL_STATE, end_s, f"{host}: {kind} {''.join(errors[-1:])}".strip())

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from .figures import FIGURES, Figure, longest_pause_s
 from .history import HOSTS, Episode, History
 from .promises import MUST_RESUME, Finding, Limit, Promise, check
+from .terms import longest_gap_s, longest_overlap_s, work_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +33,9 @@ def report(history: History) -> Verdict:
     print(f"\nsummary, {'with' if identities else 'without'} identities: {', '.join(each.fault for each in episodes)}")
     for each in history.all("unprepared"):
         holds = "held" if each["holds"] else "did not hold"
-        print(f"  warning: before a fault, host 1 {holds} its lease and key, and this work was idle: {each['idle']}")
+        print(f"  warning: before a fault, host 1 {holds} its leases and key, and this work was idle: {each['idle']}")
     missed = _print_worst_figures(history, episodes)
+    _print_singleton(history, episodes)
     rules = {finding.rule for finding in findings}
     for title, kind in (("documented limits", Limit), ("broken promises", Promise)):
         names = [rule.value for rule in kind if rule in rules]
@@ -50,6 +52,17 @@ def _print_episode(history: History, episode: Episode) -> None:
     for figure in FIGURES:
         if figure.applies(episode):
             print(f"  {_figure_line(figure, figure.measure(history, episode))}")
+    _print_singleton(history, [episode])
+
+
+def _print_singleton(history: History, episodes: Sequence[Episode]) -> None:
+    work, saves = work_of(history), history.all("till saved")
+    for title, values in (
+        ("overlap of two holders", [longest_overlap_s(history, each) for each in episodes]),
+        ("pause of handlers and ticks", [longest_gap_s(work, each) for each in episodes]),
+        ("time between two saves", [longest_gap_s(saves, each) for each in episodes]),
+    ):
+        print(f"  singleton, longest {title}: {_seconds(max(values))}")
 
 
 def _print_findings(findings: Sequence[Finding], origin_s: float | None) -> None:

@@ -23,7 +23,7 @@ from .faults import FAULTS, Fault
 from .history import HOSTS, MAJORITY, OPERATOR, RUNNER, VICTIM, History, Recorder
 from .host import FAKE_CONFIRMED_READS
 from .network import AGENTS, CONSOLE, SERVERS, Network, RunFailed, require_tools
-from .promises import MUST_RESUME, sees_everybody, unhandled_events
+from .promises import MUST_RESUME, sees_everybody, singleton_saved, stored_events, unhandled_events
 from .servers import configure_plain, configure_realm, server_home
 
 CALM_S = 10.0
@@ -121,7 +121,7 @@ class _Runner:
     def finish(self) -> None:
         self._say("collecting the final state")
         self._command("rest", *HOSTS)
-        self._wait(lambda: not any(unhandled_events(self._history)), PATIENCE_S)
+        self._wait(lambda: not any(unhandled_events(self._history)) and self._all_booked(), PATIENCE_S)
         self._command("report", *HOSTS)
         self._command("list", OPERATOR)
         self._command("succeed", *HOSTS)
@@ -160,7 +160,7 @@ class _Runner:
         self._network.heal()
 
     def _claim(self) -> bool:
-        """Let host 1 take the lease and the key. A request can be lost on a connection that has just been reset."""
+        """Let host 1 take the lease, the key and the singleton. A request can be lost just after a reconnection."""
         claimed_s = time.monotonic()
         self._require("claim", VICTIM)
         return self._wait(lambda: self._victim_holds_all(claimed_s), _CLAIM_S)
@@ -171,11 +171,17 @@ class _Runner:
         """Return the workloads, as ``(kind, host)``, that have not worked since that time."""
         idle = {pair for pair in product(MUST_RESUME, HOSTS) if not self._history.succeeded(*pair, since_s)}
         idle |= {("members", host) for host in HOSTS if not sees_everybody(self._history, host, since_s)}
+        if not singleton_saved(self._history, since_s):
+            idle.add(("till saved", "any host"))
         return idle - self._stalled
 
     def _victim_holds_all(self, since_s: float) -> bool:
         samples = self._history.all("lease", VICTIM)
-        return bool(samples and samples[-1]["token"]) and self._history.succeeded("entered", VICTIM, since_s)
+        works = all(self._history.succeeded(kind, VICTIM, since_s) for kind in ("entered", "tick"))
+        return bool(samples and samples[-1]["token"]) and works
+
+    def _all_booked(self) -> bool:
+        return stored_events(self._history) <= {record["id"] for record in self._history.all("booked")}
 
     def _wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Follow the history until the condition holds, and return False if the time ran out first."""

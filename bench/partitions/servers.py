@@ -54,7 +54,7 @@ def configure_realm(folder: Path) -> None:
     _admit_stream_users(realm, now_s)
     for host in HOSTS:
         own = (f"{agent}-{host}" for agent in ("courier", "tally", "ledger", "counter", "audit"))
-        names = ("membership", "healer", "desk", "writer", ESCROW, *own)
+        names = ("membership", "healer", "desk", "writer", "till", ESCROW, *own)
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=host, role="agent", names=names, jobs=(JOB,))
         realm.enroll(pair, wanted, now_s, _VALID_S).save(folder / f"{host}.id")

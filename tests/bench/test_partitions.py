@@ -16,9 +16,11 @@ from bench.partitions.faults import FAULTS
 from bench.partitions.figures import FIGURES, longest_pause_s
 from bench.partitions.history import FUNDS, HOSTS, Episode, History, Record, Recorder
 from bench.partitions.promises import Limit, Promise, check
+from bench.partitions.terms import longest_gap_s, longest_overlap_s, work_of
 
 Records = list[Record]
 Change = Callable[[Records], Records]
+EVENTS = [f"{host}-0" for host in HOSTS]
 
 
 def call(kind: str, host: str, began_s: float, ended_s: float | None = None, error: str = "", **facts) -> Record:
@@ -33,6 +35,8 @@ def correct() -> Records:
         call("lease", "n1", 5, token=1),
         call("lease", "n2", 15, token=2),
         call("inside", "n1", 5, 14, key="long"),
+        call("till saved", "n1", 9, token=1, number=4, restored=0),
+        call("till saved", "n2", 22, token=2, number=5, restored=4),
     ]
     for number, host in enumerate(HOSTS, start=1):
         at_s, name = 20 + 5 * number, f"{host}-0"
@@ -53,6 +57,7 @@ def correct() -> Records:
             call("append", host, at_s, id=name, index=1),
             call("books", host, 60, problems=[], balances=dict.fromkeys(HOSTS, FUNDS)),
             call("results", host, 60, complete=True, results=["0 1 n1-0", "1 1 n2-0", "0 2 n3-0"]),
+            call("till", host, 60, events=EVENTS),
             call("log", host, 60, problems=[], subjects=["", name]),
             call("successor", host, 61, counted=7, restored=7),
         ]
@@ -88,6 +93,7 @@ def rules(change: Change) -> set[Promise | Limit]:
 
 PAUSED = alter("episode", "runner", fault="pause-agents")
 SEEN = add(call("replacing", "n2", 45, value="extra"))
+UNKNOWN = add(call("publish", "n1", 12, error="StorageFailed", id="n1-9"))
 BROKEN: list[tuple[Promise, Change]] = [
     (Promise.EVENT_HANDLED, drop("handled", "n1")),
     (Promise.ONE_SWAP_WINS, alter("swap", "n3", expected=1)),
@@ -120,6 +126,15 @@ BROKEN: list[tuple[Promise, Change]] = [
     (Promise.SHARDED_RESULTS, alter("results", "n1", results=["0 1 n1-0", "1 1 n2-0", "0 3 n3-0"])),
     (Promise.SHARDED_RESULTS, alter("results", "n1", results=["0 1 n1-0", "1 1 n2-0", "0 2 n3-0", "0 3 n3-0"])),
     (Promise.CHECKPOINT_RESTORED, alter("successor", "n1", restored=6)),
+    (Promise.COUNTED_ONCE, alter("till", "n1", events=EVENTS[1:])),
+    (Promise.COUNTED_ONCE, alter("till", "n1", events=[*EVENTS, "n2-0"])),
+    (Promise.COUNTED_ONCE, alter("till", "n1", events=[*EVENTS, "never published"])),
+    (Promise.COUNTED_ONCE, both(UNKNOWN, add(call("handled", "n2", 21, id="n1-9")))),
+    (Promise.COUNTED_ONCE, both(UNKNOWN, alter("till", "n1", events=[*EVENTS, "n1-9", "n1-9"]))),
+    (Promise.ONE_HOLDER_SAVES, add(call("till saved", "n1", 23, token=1, number=4, restored=0))),
+    (Promise.ONE_HOLDER_SAVES, add(call("till saved", "n1", 21, 23, token=1, number=5, restored=0))),
+    (Promise.WORK_RESUMES, drop("till saved", "n2")),
+    (Promise.FINAL_STATE, drop("till", "n3")),
     (Promise.LOG_KEEPS_RECORDS, alter("append", "n1", index=None)),
     (Promise.LOG_KEEPS_RECORDS, alter("log", "n1", subjects=["n1-0", ""])),
     (Promise.LOG_KEEPS_RECORDS, alter("log", "n1", subjects=["", "n1-0", "n1-0"])),
@@ -143,7 +158,9 @@ HARMLESS: dict[str, Change] = {
     "a lease sample that was interrupted": add(call("lease", "n1", 9, 19, token=1)),
     "handlers for different keys": add(call("inside", "n2", 13, key="short")),
     "the majority moves the work of host 1": add(call("rehost", "n2", 15, node="n1", agent="desk")),
-    "a failed event that is never handled": add(call("publish", "n1", 12, error="StorageFailed", id="n1-9")),
+    "a failed event that is never handled": UNKNOWN,
+    "a failed event that is counted once": both(UNKNOWN, alter("till", "n1", events=[*EVENTS, "n1-9"])),
+    "a save that is acknowledged late": add(call("till saved", "n1", 9, 30, token=1, number=4, restored=0)),
 }
 
 
@@ -180,6 +197,17 @@ def test_checker_has_an_example_for_every_rule() -> None:
 def test_pause_runs_from_the_first_attempt_to_the_next_success(calls, expected_s: float) -> None:
     history = History(call("write", "n2", *each) for each in calls)
     assert longest_pause_s(history, Episode("minority", 10, 20, 50), "write", "n2") == expected_s
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "overlap_s", "pause_s"),
+    [([9, 11], [23, 29], 0, 12), ([11, 18], [15, 29], 3, 11), ([11, 12], [], 0, 18), ([14, 40], [22, 29], 0, 8)],
+)
+def test_singleton_overlap_and_pause_are_measured_within_the_episode(old, new, overlap_s, pause_s) -> None:
+    ticks = [call("tick", "n1", at_s, at_s, token=1) for at_s in old]
+    history = History([*ticks, *(call("booked", "n2", at_s, at_s, token=2) for at_s in new)])
+    episode = Episode("minority", 10, 20, 30)
+    assert (longest_overlap_s(history, episode), longest_gap_s(work_of(history), episode)) == (overlap_s, pause_s)
 
 
 def test_faults_last_longer_than_the_limits_of_their_figures() -> None:
