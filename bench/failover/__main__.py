@@ -1,0 +1,88 @@
+"""Measure singletons and self-healing in real processes, and print each figure beside its limit.
+
+The parts run one after another. Each run has its own ports and folder, so several runs can share a machine. The folder
+with the logs is kept only if a figure misses its limit, or if a part cannot be completed (exit status 2).
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import math
+import shutil
+import sys
+import tempfile
+from collections.abc import Sequence
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+
+from agentbus.observability._log_setup import configure as configure_logs
+
+from .exact import exact
+from .figure import Figure
+from .fleet import RunFailed
+from .healing import healing, relapse
+from .takeover import takeover
+
+PARTS = ("exact", "takeover", "healing", "relapse")
+
+
+def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m bench.failover", description=__doc__)
+    add = parser.add_argument
+    add("parts", nargs="*", metavar="PART", help=f"any of {', '.join(PARTS)} (default: all)")
+    add("--identities", action="store_true", help="use a realm with identities")
+    add("--check", action="store_true", help="exit with status 1 if a figure misses its limit")
+    add("--json", action="store_true", help="print JSON, in which null means that something never happened")
+    add("--events", type=int, default=20_000, help="number of events in exact (default: %(default)s)")
+    add("--faults", type=int, default=20, help="number of faults in exact (default: %(default)s)")
+    add("--rounds", type=int, default=5, help="repetitions of each fault in takeover (default: %(default)s)")
+    add("--duration", type=float, default=600, metavar="SECONDS", help="duration of relapse (default: %(default)s)")
+    asked = parser.parse_args(argv)
+    if unknown := set(asked.parts) - set(PARTS):
+        parser.error(f"there is no part {min(unknown)!r}. Choose from {', '.join(PARTS)}.")
+    if not all(value > 0 for value in (asked.events, asked.faults, asked.rounds, asked.duration)):
+        parser.error("--events, --faults, --rounds and --duration must be above 0.")
+    return asked
+
+
+def _as_json(figure: Figure) -> dict[str, object]:
+    return {**asdict(figure), "value": figure.value if math.isfinite(figure.value) else None, "met": figure.met}
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    asked = arguments(argv)
+    parts = {
+        "exact": partial(exact, events=asked.events, faults=asked.faults),
+        "takeover": partial(takeover, rounds=asked.rounds),
+        "healing": healing,
+        "relapse": partial(relapse, duration_s=asked.duration),
+    }
+    folder, failed = Path(tempfile.mkdtemp(prefix="agentbus-failover-")), False
+    results: dict[str, list[Figure]] = {}
+    for name in asked.parts or PARTS:
+        try:
+            results[name] = asyncio.run(parts[name](folder, identities=asked.identities))
+        except* RunFailed as errors:
+            failed = True
+            print(f"error: {name} could not be completed: {errors.exceptions[0]}", file=sys.stderr)
+        else:
+            if not asked.json:
+                title = f"{name}, {'with' if asked.identities else 'without'} identities"
+                print(title, *results[name], sep="\n  ", flush=True)
+    if asked.json:
+        listed = {name: [_as_json(figure) for figure in figures] for name, figures in results.items()}
+        print(json.dumps({"identities": asked.identities, "parts": listed}, indent=2))
+    missed = not all(figure.met for figures in results.values() for figure in figures)
+    if failed or missed:
+        print(f"the logs are in {folder}", file=sys.stderr)
+    else:
+        shutil.rmtree(folder)
+    return 2 if failed else int(asked.check and missed)
+
+
+if __name__ == "__main__":
+    configure_logs("error")
+    sys.exit(main())
