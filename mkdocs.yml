@@ -100,6 +100,7 @@ nav:
   - Examples:
       - examples/README.md
       - agentbus/demos/selfhealing/README.md
+      - examples/rides/README.md
       - examples/compute/README.md
       - examples/couriers/README.md
       - examples/energy/README.md
