@@ -40,7 +40,7 @@ class Total(Message, package="examples.rides"):
 
     rides: int
     cents: int
-    node: str
+    node: str = ""
 
 
 class Cab(Agent):
