@@ -130,7 +130,7 @@ class Inspector(Agent):
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
         """Test the accused cab's meter over the distance that the evidence names."""
-        distance = Distance(km=int(evidence.split()[0]))
+        distance = Distance(km=int(evidence.split(maxsplit=1)[0]))
         reading = await self.ctx.request(distance, Distance, to=accused.name)
         return Finding.DENIED if reading.km == distance.km else Finding.CONFIRMED
 
