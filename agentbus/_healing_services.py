@@ -9,8 +9,9 @@ from dataclasses import replace
 
 from . import membership
 from .agents._agent import Agent
-from .agents._decorators import every
-from .agents._handler_context import Context
+from .agents._decorators import every, on_start
+from .agents._handler_context import Context, bus_of
+from .agents._healing_hooks import HealingHooks
 from .detection import Detection, WatchConfig, quorum_of
 from .errors import ConfigurationError, Unauthorized
 from .healing import Action, Healer, Healing, HealingConfig, Known, Policy, Rehost, Trouble
@@ -70,6 +71,10 @@ class _NodeHealer(Healer):
     """Quarantines faulty agents, gives them less work, and restarts their nodes."""
 
     _warned = False
+
+    @on_start
+    async def _offer_services(self, ctx: Context) -> None:
+        bus_of(ctx).shared(HealingHooks).automatic = True
 
     @every(TICK_S)
     async def _tick(self, ctx: Context) -> None:

@@ -19,11 +19,13 @@ class HealingHooks:
         given_up: called with the name of an agent that supervision has given up, and the reason. It returns whether the
             healer restarts the node. The attribute is None if the node has no healer.
         trusted: called with an agent whose probation has ended. The attribute is None if the node has no detection.
+        automatic: whether the node hosts the services because of ``healing=``, so that no program has wired them.
     """
 
     def __init__(self, _: Bus) -> None:
         self.given_up: Callable[[str, str], bool] | None = None
         self.trusted: Callable[[PeerId], Awaitable[None]] | None = None
+        self.automatic = False
         self._accuse: Accuse | None = None
         self._kinds: Collection[str] = ()
         self._evidence_bytes = 0
@@ -32,11 +34,15 @@ class HealingHooks:
         """Set the function that takes accusations of these kinds, or remove it."""
         self._accuse, self._kinds, self._evidence_bytes = accuse, kinds, evidence_bytes
 
+    def can_check(self, kind: str) -> bool:
+        """Return whether the node's detection has a reproducer for this kind of fault."""
+        return kind in self._kinds
+
     async def accuse(self, peers: PeerView, agent: object, kind: str, evidence: object) -> bool:
         """Accuse an agent as `Context.accuse` describes, and return whether the agent is running."""
         if self._accuse is None:
             raise ConfigurationError("accuse: this node does not run fault detection. Start it with healing=True.")
-        if kind not in self._kinds:
+        if not self.can_check(kind):
             raise ConfigurationError(
                 f"accuse: no reproducer can check an accusation of the kind {kind!r}. Start every node with "
                 f"healing=Healing(reproducers={{{kind!r}: ...}})."

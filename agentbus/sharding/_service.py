@@ -10,11 +10,13 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable
 from contextlib import suppress
+from functools import partial
 from typing import Any, ClassVar, Protocol
 
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
-from ..agents._handler_context import Context
+from ..agents._handler_context import Context, bus_of
+from ..agents._healing_hooks import HealingHooks
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
@@ -47,9 +49,11 @@ class ShardWorker(Agent):
         job: The job.
         config: The job's settings.
         standing: An object that reports whether each worker is trusted, on probation or quarantined, such as the
-            `Healer` of `agentbus.healing`. By default, all workers are trusted.
+            `Healer` of `agentbus.healing`. The default is the healer of ``healing=``. On other nodes, all workers are
+            trusted by default.
         accuse: A function that is called when this worker finds a wrong segment, for example `Detection.accuse`.
-            Without this function, wrong segments are only logged.
+            The default is `Context.accuse` if ``healing=`` has a reproducer for ``"lying"``. Otherwise, wrong segments
+            are only logged.
     """
 
     __agentbus_singleton__ = "shards are assigned by the agent's name"
@@ -144,7 +148,10 @@ class ShardWorker(Agent):
             raise ConfigurationError(
                 f"{type(self).__name__} has no job. Set self.job to a ShardJob, or call super().__init__(job)"
             )
-        self._scheduler = ShardScheduler(self, ctx, self.job, self.config, self.standing, self._accuse)
+        bus, standing = bus_of(ctx), self.standing
+        if standing is None and bus.shared(HealingHooks).automatic:
+            standing = bus.standings
+        self._scheduler = ShardScheduler(self, ctx, self.job, self.config, standing, partial(self._accuse, ctx))
         await self._scheduler.open()
 
     @on_stop
@@ -177,8 +184,11 @@ class ShardWorker(Agent):
     async def _tell_shards(self, request: ShardStatusRequest, ctx: Context) -> ShardStatus:
         return to_status(self.job.name, self.progress())
 
-    async def _accuse(self, accused: PeerId, node: str, evidence: str) -> None:
+    async def _accuse(self, ctx: Context, accused: PeerId, node: str, evidence: str) -> None:
+        hooks = bus_of(ctx).shared(HealingHooks)
         if self.accuse is not None:
             told = self.accuse(LYING, accused, node, evidence)
             if inspect.isawaitable(told):
                 await told
+        elif hooks.automatic and hooks.can_check(LYING):
+            await ctx.accuse(accused, LYING, evidence)

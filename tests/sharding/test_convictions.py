@@ -1,4 +1,4 @@
-"""A liar is convicted even if its only wrong segments become void before the verdict."""
+"""The conviction of workers that publish wrong results."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 from agentbus import Agent, Context, Node, PeerId, on_start
 from agentbus.detection import Detection, quorum_of
 from agentbus.faults import LYING
+from agentbus.healing import Healing
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 
@@ -59,5 +60,25 @@ def test_a_liar_that_was_briefly_declared_failed_is_convicted_when_it_returns() 
         sim.heal()
         await sim.until(lambda: detections[1].convicted(liar.id), timeout_s=15.0)
         assert {verdict.agent for verdict in detections[1].verdicts()} == {liar.id}
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.slow
+def test_the_switch_undoes_the_work_of_a_liar_without_further_wiring() -> None:
+    async def scenario(sim: Simulation) -> None:
+        workers = [Worker(JOB, config=CONFIG) for _ in range(4)]
+        nodes = [
+            await sim.node(f"n{number}", agents={f"w{number}": each}, healing=Healing(reproducers={LYING: each}))
+            for number, each in enumerate(workers)
+        ]
+        await sim.sleep(6.0)
+        liar, transport, inputs = workers[0], nodes[1].transport, batches(32)
+        assert liar.held
+        liar.lies = True
+        await feed(transport, inputs)
+        await sim.until(lambda: all(peer.id != liar.id for peer in nodes[1].peers.alive()), timeout_s=15.0)
+        await sim.sleep(10.0)
+        assert (await outcome(transport)).results() == plain_loop(inputs)
 
     Simulation(1).run(scenario)
