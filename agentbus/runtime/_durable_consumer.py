@@ -88,7 +88,7 @@ class DurableConsumer:
             max_in_flight=1,
         )
         if isinstance(unsaved := self._worker.unsaved, PositionedEvents):
-            consume = partial(unsaved.read, exact=self._spec.exact)
+            consume = partial(unsaved.read, consumer=self._name, exact=self._spec.exact)
         consumptions: list[Consumption] = [await consume(events, self._hear)]
         try:
             consumptions.append(await consume(returned, self._hear_returned))

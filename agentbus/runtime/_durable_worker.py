@@ -53,7 +53,7 @@ from ..observability._counters import Backlog
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
-from ._unsaved_events import UnsavedEvents
+from ._unsaved_events import PositionedEvents, UnsavedEvents
 
 TURNS_OF = "_turns_of_"
 """The prefix of the inner behavior that runs the durable turns of a method."""
@@ -187,6 +187,8 @@ class DurableWorker(BehaviorWorker):
         if self._reported_s >= lapsed_s:
             return
         self._reported_s = now
+        if isinstance(self.unsaved, PositionedEvents):  # A singleton shares no events, and gets no redeliveries.
+            return
         waiting = [self.mailbox.take()[0] for _ in range(self.mailbox.size)]
         for inbound in waiting:
             if inbound.received_s >= lapsed_s:
@@ -255,7 +257,8 @@ class DurableWorker(BehaviorWorker):
             if unsaved is None:
                 await self.handler(message, context)
             else:
-                saved = await unsaved.handle(job, partial(self.handler, message, context))
+                handler = partial(self.handler, message, context)
+                saved = await unsaved.handle(self._consumer, job, handler, last=attempt[1])
         except Superseded:
             self.counters.dropped += 1
         except BaseException as raised:
@@ -489,6 +492,8 @@ class DurableWorker(BehaviorWorker):
             self._held.pop(known, None)
             self._settle(known)
             self.counters.dead_lettered += 1
+            if (unsaved := self.unsaved) is not None:
+                unsaved.dead_lettered()
 
 
 def _job(inbound: Inbound) -> Job:

@@ -17,19 +17,24 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 from .. import _upward as upward
 from ..errors import NotConnected, StorageFailed
 from ..messaging._sending_port import Port
 from ..transports._interface import ConsumerSpec, Job
+from ._handler_gate import HandlerGate
 from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamPosition, StreamReader
+from ._task_errors import failure_of
 
 SAVE_EVENTS, SAVE_BYTES = MAX_EVENTS // 4, MAX_BYTES // 4
 """A save starts early when the unsaved events reach one of these limits."""
 CAREFUL_AFTER = 3
-"""After this many crashes in a row, a singleton stores each attempt and saves after each event. An event that kills its
-process then becomes a dead letter, and the events before it are not blamed."""
+"""After this many crashes in a row, a singleton stores each attempt, so that an event that kills its process becomes a
+dead letter."""
+MAX_WAIT_S = 30.0
+"""Seconds after which a singleton's save stops waiting for handlers, because they may be waiting for its caller."""
 STABLE_S = 10.0
 """Seconds after which the earlier crashes of a singleton no longer count."""
 
@@ -66,6 +71,7 @@ class Progress:
 @dataclass(slots=True, eq=False)
 class _RunningHandler:
     owner: UnsavedEvents
+    consumer: str
     job: Job
     saved: bool = False
 
@@ -95,18 +101,32 @@ class UnsavedEvents:
         self._early: asyncio.Task[None] | None = None
         self.due = self.closed = False
 
-    async def handle(self, job: Job, handler: Callable[[], Awaitable[object]]) -> bool:
-        """Run a durable handler, and return whether it has saved a checkpoint itself."""
-        running = _RunningHandler(self, job)
+    async def handle(self, consumer: str, job: Job, handler: Callable[[], Awaitable[object]], *, last: bool) -> bool:
+        """Run a durable handler, and return whether a save has started inside it.
+
+        Args:
+            last: whether this is the event's last attempt. The event is then saved at once, because a later event that
+                kills the process would turn it into a dead letter.
+        """
+        running = _RunningHandler(self, consumer, job)
         token = _HANDLER.set(running)
         try:
-            await self._call(running, handler)
+            await self._call(running, partial(self._call_and_save, running, handler) if last else handler)
         finally:
             _HANDLER.reset(token)
         return running.saved
 
     async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
         await handler()
+
+    async def _call_and_save(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
+        await handler()
+        if not running.saved:
+            with suppress(StorageFailed, NotConnected):  # The event stays held, and a later save includes it.
+                await self.save()
+
+    def dead_lettered(self) -> None:
+        """Record that an event has become a dead letter."""
 
     def hold(self, job: Job, settle: Settle, *, saved: bool, capacity: int) -> None:
         """Keep a handled event until the next save.
@@ -153,26 +173,28 @@ class UnsavedEvents:
         """
         if (running := _HANDLER.get()) is not None and running.owner is self:
             self._saving_in(running)
-        async with self._lock:
-            await self._between_handlers()
-            count, size, must_write = len(self._held), self._bytes, self._must_write
-            self.due = self._must_write = False
-            try:
-                yield must_write
-            except BaseException:
-                self.due, self._must_write = self.due or count > 0, self._must_write or must_write
-                raise
-            saved, self._held = self._held[:count], self._held[count:]
-            self._bytes -= size
-            self._largest = self._largest if self._held else 0
-            for settle in saved:
-                settle(True)
+        await self._begin_save()
+        count, size, must_write = len(self._held), self._bytes, self._must_write
+        self.due = self._must_write = False
+        try:
+            yield must_write
+        except BaseException:
+            self.due, self._must_write = self.due or count > 0, self._must_write or must_write
+            raise
+        finally:
+            self._lock.release()
+        saved, self._held = self._held[:count], self._held[count:]
+        self._bytes -= size
+        self._largest = self._largest if self._held else 0
+        for settle in saved:
+            settle(True)
 
     def _saving_in(self, running: _RunningHandler) -> None:
         running.saved = True
 
-    async def _between_handlers(self) -> None:
-        """Wait until a snapshot may be taken."""
+    async def _begin_save(self) -> None:
+        """Acquire the lock at a moment in which a snapshot may be taken."""
+        await self._lock.acquire()
 
     def progress(self) -> Progress | None:
         """Return the progress to save with the state."""
@@ -203,19 +225,21 @@ class PositionedEvents(UnsavedEvents):
         self._loaded = loaded
         self._stable_s = host.port.bus.loop.time() + STABLE_S
         self._readers: dict[str, StreamReader] = {}
-        self._running: set[_RunningHandler] = set()
-        self._pausing = False
-        self._changed = asyncio.Event()
+        self._readers_of: dict[str, list[StreamReader]] = {}
+        self._gate = HandlerGate()
         self.torn = False
 
     @property
     def _earlier_crashes(self) -> int:
         return self._loaded.crashes if self._host.port.bus.loop.time() < self._stable_s else 0
 
-    async def read(self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, exact: bool) -> StreamReader:
+    async def read(
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, consumer: str, exact: bool
+    ) -> StreamReader:
         """Start to deliver a consumer's events. Raises the errors of `StreamReader.prepare`.
 
         Args:
+            consumer: the name under which these events are passed to `handle`.
             exact: whether every attempt counts, including an attempt whose process crashed.
         """
         crashes = 1 if exact else CAREFUL_AFTER  # The worker looks up and stores attempts from the second delivery on.
@@ -223,65 +247,75 @@ class PositionedEvents(UnsavedEvents):
         reader = StreamReader(transport, log, spec, receiver, lambda: 2 if self._earlier_crashes >= crashes else 1)
         await reader.prepare(self._loaded.positions.get(spec.name))
         self._readers[spec.name] = reader
+        self._readers_of.setdefault(consumer, []).append(reader)
         reader.begin()
         return reader
 
     async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
-        while self._pausing or len(self._held) >= MAX_EVENTS or self._bytes >= MAX_BYTES:
-            await self._changed.wait()
-        self._running.add(running)
+        await self._gate.enter(running, self._is_full)
         try:
             await handler()
-            if not running.saved and self._earlier_crashes >= CAREFUL_AFTER:
-                await self.save()
-        except asyncio.CancelledError:
-            self.torn |= not running.saved
-            raise
-        except Exception as error:
-            if not running.saved:
+        except BaseException as raised:
+            error = failure_of(raised)
+            if error is None:
+                self.torn |= not running.saved
+            if error is None or not running.saved:
                 raise
             self._host.failed("save_checkpoint", error)  # The position has moved, so a retry would count twice.
         else:
             self._finish(running)
         finally:
-            self._running.discard(running)
-            if self._pausing:
-                self._notify()
+            self._gate.leave(running)
+
+    def _is_full(self) -> bool:
+        return len(self._held) >= MAX_EVENTS or self._bytes >= MAX_BYTES
 
     def _finish(self, running: _RunningHandler) -> None:
-        for reader in self._readers.values():
+        for reader in self._readers_of[running.consumer]:
             reader.finish(running.job.sequence)
 
+    def dead_lettered(self) -> None:
+        """Save the new position, so that the next holder does not handle the event again."""
+        self._save_early()
+
     def _saving_in(self, running: _RunningHandler) -> None:
-        if running in self._running:  # Otherwise the caller is a task that has outlived the handler.
+        if running in self._gate.running:  # Otherwise the caller is a task that has outlived the handler.
             running.saved = True
-            self._running.remove(running)
             self._finish(running)
-            self._notify()
+            self._gate.leave(running)
 
     def _is_filling_up(self, capacity: int) -> bool:
         return len(self._held) >= SAVE_EVENTS or self._bytes >= SAVE_BYTES
 
-    async def _between_handlers(self) -> None:
-        self._pausing = True
+    async def _begin_save(self) -> None:
         try:
-            while self._running:
-                await self._changed.wait()
-        finally:
-            self._pausing = False
-            self._notify()
-        if self.torn:
-            raise StorageFailed("the checkpoint was not saved, because a durable handler was cancelled before its end")
+            async with asyncio.timeout(None if asyncio.current_task() is self._early else MAX_WAIT_S):
+                await self._lock_between_handlers()
+        except TimeoutError:
+            self._save_early()
+            raise StorageFailed(
+                f"the checkpoint was not saved within {MAX_WAIT_S:g} s, because a durable handler or another save is "
+                "still running. It will be saved when they have ended. Do not call save_checkpoint while you hold a "
+                "lock that a durable handler needs."
+            ) from None
+
+    async def _lock_between_handlers(self) -> None:
+        await self._lock.acquire()
+        try:
+            await self._gate.drain()
+            if self.torn:
+                raise StorageFailed(
+                    "the checkpoint was not saved, because a durable handler was cancelled before its end"
+                )
+        except BaseException:
+            self._lock.release()
+            raise
 
     @asynccontextmanager
     async def commit(self) -> AsyncGenerator[bool]:
         async with super().commit() as must_write:
             yield must_write
-        self._notify()
-
-    def _notify(self) -> None:
-        self._changed.set()
-        self._changed.clear()
+        self._gate.notify()
 
     def progress(self) -> Progress:
         positions = self._loaded.positions | {name: reader.position for name, reader in self._readers.items()}

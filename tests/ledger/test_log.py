@@ -410,7 +410,7 @@ def test_a_second_writer_in_a_bucket_is_found_out_by_its_first_record() -> None:
             logs.append(Log(store, LOG))
             await logs[-1].open()
         await logs[0].append([b"one", b"two"])
-        with pytest.raises(LedgerInvalid, match="another process is writing"):
+        with pytest.raises(LedgerInvalid, match="another process has taken over"):
             await logs[1].append([b"other"])
         assert await logs[0].append([b"three"]) == 2
 

@@ -419,7 +419,7 @@ def test_two_agents_that_write_one_log_are_found_out() -> None:
         await sim.node("n", agents={"ledger": first})
         await sim.node("m", agents={"ledger": second})
         await first.append(done(1))
-        with pytest.raises(LedgerInvalid, match="another process is writing"):
+        with pytest.raises(LedgerInvalid, match="another process has taken over"):
             await second.append(done(2))
         with pytest.raises(LedgerInvalid):
             await second.append(done(3))

@@ -149,10 +149,24 @@ def test_concurrent_handlers_can_all_save():
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("how", ["crash", "supervision"])
-def test_deadly_event_becomes_the_only_dead_letter(how):
-    class Supervised(Till):
+@pytest.mark.parametrize(
+    ("base", "how", "max_deliver"),
+    [
+        (Till, "crash", None),
+        (Till, "supervision", None),
+        (Till, "crash", 3),
+        (Till, "crash", 1),
+        (PlainTill, "crash", None),
+        (PlainTill, "crash", 1),
+    ],
+)
+def test_deadly_event_becomes_the_only_dead_letter(base, how, max_deliver):
+    class Supervised(base):
         supervision = Supervision(max_restarts=100, max_backoff_s=0.5)
+
+        @on(Fare, durable="till", max_deliver=max_deliver, ack_wait_s=3)
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            await super().book(fare, ctx)
 
     async def scenario(sim):
         crashed = []
@@ -169,7 +183,7 @@ def test_deadly_event_becomes_the_only_dead_letter(how):
                 await asyncio.sleep(1)
 
         rider = await sim.node("rider")
-        for name in "ab":
+        for name in "ab" if base is Till else "a":
             await sim.node(name, agents={"till": Supervised(die)})
         await pay(rider, range(40))
         for _ in range(60):
@@ -179,6 +193,28 @@ def test_deadly_event_becomes_the_only_dead_letter(how):
                     await sim.restart(crashed.pop())
         assert sorted((await booked(rider)).numbers) == [number for number in range(40) if number != 20]
         assert len(await rider.dead_letters.ls()) == 1
+
+    Simulation().run(scenario)
+
+
+def test_next_holder_does_not_handle_a_dead_letter():
+    async def fail_on_a(till, fare, ctx):
+        if ctx.node == "a":
+            raise RuntimeError("broken")
+
+    class Rare(Till):
+        checkpoint_every_s = 3600.0
+
+    async def scenario(sim):
+        _, standby = [await sim.node(name, agents={"till": Rare(fail_on_a)}) for name in "ab"]
+        await pay(standby, [7])
+        await sim.sleep(10)
+        (letter,) = await standby.dead_letters.ls()
+        sim.crash("a")
+        await sim.sleep(5)
+        await standby.dead_letters.retry(letter.number)
+        await sim.sleep(1)
+        assert list((await booked(standby)).numbers) == [7]
 
     Simulation().run(scenario)
 

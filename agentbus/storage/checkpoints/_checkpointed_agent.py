@@ -174,7 +174,7 @@ class CheckpointedAgent(Agent):
 
         Raises:
             Conflict: An agent with this name that started later has saved. This agent then stops working.
-            StorageFailed: The write was not acknowledged in time.
+            StorageFailed: The write was not acknowledged in time, or a singleton has waited 30 s for its handlers.
         """
         checkpoints, unsaved = self.__checkpoints, self.__unsaved
         if checkpoints is None or unsaved is None:  # the agent has not started
