@@ -1,4 +1,4 @@
-"""``python -m bench.healing_overhead``: what ``healing=True`` costs a healthy fleet.
+"""``python -m bench.healing_overhead``: measure the overhead of ``healing=True`` in a healthy fleet.
 
 Both parts use real processes and a real nats-server, with and without identities.
 
@@ -188,12 +188,13 @@ async def false_alarms(size: int, *, identities: bool, seconds: float, seed: int
 
 
 def cpu_misses(rows: Sequence[dict[str, Any]]) -> list[str]:
-    """Describe each bar that the fleets have missed. The first row is the smallest fleet."""
+    """Describe each limit that the fleets have exceeded. The first row is the smallest fleet."""
     base = rows[0]["share"]
-    found = [f"an idle node uses {base:.2%} of a core, and the bar is {IDLE_SHARE:.0%}"] if base > IDLE_SHARE else []
+    found = [f"an idle node uses {base:.2%} of a CPU core (limit: {IDLE_SHARE:.0%})"] if base > IDLE_SHARE else []
     for row in rows:
         if row["share"] > GROWTH * base:
-            found.append(f"{row['nodes']} nodes cost {row['share'] / base:.2f} times as much, above {GROWTH:g}")
+            growth = row["share"] / base
+            found.append(f"with {row['nodes']} nodes, a node uses {growth:.2f} times the CPU time (limit: {GROWTH:g})")
         if row["alive"] < row["nodes"]:
             found.append(f"only {row['alive']} of {row['nodes']} nodes were alive at the end")
     return found
@@ -215,7 +216,7 @@ async def measure(asked: argparse.Namespace) -> dict[str, Any]:
             for size in sorted(asked.sizes):
                 rows.append(await cpu_share(size, identities=identities, windows=asked.windows, window_s=asked.window))
                 share, base = rows[-1]["share"], rows[0]["share"]
-                print(f"cpu, {label}, {size} nodes: {share:.2%} of a core ({share / base:.2f}x)", flush=True)
+                print(f"cpu, {label}, {size} nodes: {share:.2%} of a CPU core ({share / base:.2f}x)", flush=True)
             results["cpu"] += rows
             results["misses"] += [f"{label}: {miss}" for miss in cpu_misses(rows)]
         if "false-alarms" in asked.only:
@@ -234,7 +235,7 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="parts to run")
-    parser.add_argument("--identities", choices=("no", "yes", "both"), default="both", help="kinds of realm")
+    parser.add_argument("--identities", choices=("no", "yes", "both"), default="both", help="run with identities")
     parser.add_argument("--sizes", nargs="+", type=int, default=[4, 64], metavar="N", help="cpu: fleet sizes")
     parser.add_argument("--windows", type=int, default=5, metavar="N", help="cpu: number of windows")
     parser.add_argument("--window", type=float, default=10.0, metavar="SECONDS", help="cpu: length of a window")
@@ -242,7 +243,7 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=600.0, help="false-alarms: duration of the load")
     parser.add_argument("--seed", type=int, default=1, help="false-alarms: seed of the load")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all measurements to this file")
-    parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
+    parser.add_argument("--check", action="store_true", help="exit with status 1 if a limit is exceeded")
     asked = parser.parse_args(argv)
     if min(*asked.sizes, asked.nodes, asked.windows, asked.window, asked.seconds) <= 0:
         parser.error("sizes, counts and durations must be above 0")

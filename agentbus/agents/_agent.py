@@ -36,8 +36,8 @@ class Agent:
             first line of the class's docstring.
         named_after_node: whether the default name of the agent is the node's name instead of the class's name.
         singleton: set this to True in your class to run the agent on only one node at a time. The other nodes that
-            host an agent with the same name stand by, and one of them takes over if that node fails. Any other value
-            has no effect.
+            host an agent with the same name stand by, and one of them takes over if the active node fails. Any other
+            value has no effect.
         __agentbus_singleton__: for an agent that must exist only once, a string that explains why. If the string is not
             empty, ``agentbus run`` refuses to start the agent in several workers, and shows the string. Unlike
             `singleton`, this attribute does not prevent a copy on another node, and provides no failover.
@@ -68,7 +68,7 @@ class Agent:
         if not isinstance(vars(cls).get("behaviors", cls.behaviors), Behaviors):
             raise DefinitionError(f"{cls.__qualname__}.behaviors is reserved by `Agent`. Rename your attribute.")
         if is_singleton(cls) and (
-            reason := "every node needs its own" if cls.__agentbus_service__ else cls.__agentbus_no_failover__
+            reason := "every node needs a copy" if cls.__agentbus_service__ else cls.__agentbus_no_failover__
         ):
             raise DefinitionError(f"{cls.__qualname__} cannot be a singleton, because {reason}. Remove `singleton`.")
         unwrap(cls)

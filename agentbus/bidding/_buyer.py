@@ -236,7 +236,7 @@ class Delegation(RequestCall, Generic[R]):
             return None
         if bus.shared(JobRecords).rng.random() < weight:
             return True
-        self._note_set_aside("ranked last", bidder, f"its standing lets it compete for {weight:.0%} of the jobs")
+        self._note_set_aside("ranked last", bidder, f"it is not fully trusted, and competes for {weight:.0%} of jobs")
         return False
 
     async def run(self, *, closed: Callable[[], None] | None = None) -> Deal[R]:

@@ -45,7 +45,7 @@ class ListOwner(Agent):
     description: ClassVar[str] = "Finds common entries with a private list."
     named_after_node: ClassVar[bool] = True
     __agentbus_singleton__: ClassVar[str] = "each copy would count the tested entries separately"
-    __agentbus_no_failover__ = "a standby would not know the tested entries, which are stored in a local folder"
+    __agentbus_no_failover__ = "the tested entries are stored in a local folder that a standby cannot read"
 
     def __init__(
         self,

@@ -68,7 +68,7 @@ class TableOwner(Agent):
     named_after_node: ClassVar[bool] = True
     work_limit: ClassVar[int] = 3  # a question, a program and the record of an approval
     __agentbus_singleton__: ClassVar[str] = "each copy would spend the privacy budget separately"
-    __agentbus_no_failover__ = "a standby would spend the privacy budget again, which is stored in a local folder"
+    __agentbus_no_failover__ = "the privacy budget is stored in a local folder, so a standby would spend it again"
 
     def __init__(
         self,

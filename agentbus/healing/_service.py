@@ -166,7 +166,7 @@ class Healer(Agent):
             function, requests to restart are refused.
         on_rehost: a function that is called as ``on_rehost(agent, node, reason)`` when this node must take over an
             agent from another node. After a node has failed, the function is called for each of that node's agents,
-            except singletons and the services of self-healing. If the node had only these services, the function is
+            except singletons and the self-healing services. If the node hosted only these services, the function is
             called once, with an empty name. Without this function, such requests are ignored. The work of a sharded job
             (`agentbus.sharding`) moves automatically, and does not need this function.
         load: a function that takes a node's name and returns the node's load, or None if the load is unknown.

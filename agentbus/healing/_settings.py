@@ -20,7 +20,7 @@ class Healing:
     ``healing=True`` is short for ``healing=Healing()``.
 
     Attributes:
-        network: chooses the timeouts. Use ``"local"`` for one machine with spare CPU time, ``"lan"`` for one data
+        network: selects the timeouts. Use ``"local"`` for one machine with spare CPU time, ``"lan"`` for one data
             centre, and ``"wan"`` for several continents.
         faulty: the number of nodes that may lie at the same time. A conviction needs ``faulty + 1`` witnesses besides
             the node of the accused agent. At most `faulty` nodes, and at most a third of all nodes, are quarantined or
@@ -44,7 +44,7 @@ class Healing:
         if self.network not in ("local", "lan", "wan"):
             raise ConfigurationError(f"Healing: network={self.network!r} is unknown. Use 'local', 'lan' or 'wan'.")
         if (whole(self.faulty) or 0) < 1:
-            raise ConfigurationError(f"Healing: faulty={self.faulty!r} is invalid. Use a whole number from 1.")
+            raise ConfigurationError(f"Healing: faulty={self.faulty!r} is invalid. Use an integer of at least 1.")
         check_policy(self.policy, "Healing")
         _check_reproducers(self.reproducers or {})
 

@@ -102,14 +102,14 @@ class DurabilityCheck:
                 "an event was published live, but its only subscriber is durable and does not receive it",
                 type=type_name,
                 behavior=subscriber.behavior,
-                remedy="publish it with durable=True, or remove durable= from the @on",
+                remedy="publish the event with durable=True, or remove durable= from the @on decorator",
             )
         elif await self._has_only_own_consumers(subscriber.stream):
             subscriber.log.warning(
                 "an event was published with durable=True, but its only subscriber is live and does not receive it",
                 type=type_name,
                 behavior=subscriber.behavior,
-                remedy='add durable="NAME" to the @on, or publish the event without durable=True',
+                remedy='add durable="NAME" to the @on decorator, or publish the event without durable=True',
             )
 
     async def _has_only_own_consumers(self, stream: str) -> bool:

@@ -92,10 +92,9 @@ class Node(Speaker):
         clock: a function that returns the seconds since 1970. It is used only for timestamps.
         content: the folder of the content store, which holds files and other data of any size. By default, the node
             uses the same store as the current user's other nodes.
-        healing: True, or settings as `agentbus.healing.Healing`, to host the services of self-healing under the names
-            ``membership``, ``detection`` and ``healer``. Faulty agents then get less work or none. If the node must
-            restart, it stops, and `run` raises `AgentStopped`. Only `agentbus.run` and ``agentbus run --heal`` start
-            the node again.
+        healing: pass True or an `agentbus.healing.Healing` object to host the self-healing services ``membership``,
+            ``detection`` and ``healer``. Faulty agents then get less work or none. If the node must restart, it stops,
+            and `run` raises `AgentStopped`. Only `agentbus.run` and ``agentbus run --heal`` start the node again.
 
     Attributes:
         name: the node's name.

@@ -48,7 +48,8 @@ def run(
         identity: as for `Node`.
         healing: as for `Node`. If the node must restart, the process runs its command line again, and the node keeps
             its name. `run` does not return then, so the program's ``finally`` blocks and `atexit` functions do not run.
-            The pause before a restart doubles from 0.5 s to 60 s, and is reset after a run of ten minutes.
+            The pause before a restart starts at 0.5 s and doubles each time, up to 60 s. The pause is reset after the
+            node has run for ten minutes.
 
     Raises:
         AgentStopped: the last remaining agent was stopped permanently after failures (see `Supervision`).

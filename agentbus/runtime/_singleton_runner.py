@@ -107,7 +107,7 @@ class SingletonRunner(AgentRunner):
         self._run()
         self.log.info("this node runs the singleton", fencing_token=self._token)
         if self._lease.token != self._token or not self._lease.eligible:
-            self._end_term("the lease has ended during the start")
+            self._end_term("the lease ended while the agent was starting")
 
     async def _next_term(self, delay_s: float) -> None:
         """Stands by until this node holds the lease and the agent has started."""

@@ -250,7 +250,7 @@ class StreamReader:
         elif found.sequence > sequence + 1 and found.sequence != self._reported_gap:
             self._reported_gap = found.sequence
             self._log.warning(
-                "the stream has dropped events that this singleton had not read, and some may have been for it",
+                "the stream dropped events before this singleton read them, so it may have missed some of its events",
                 at_most=found.sequence - sequence - 1,
                 remedy="raise the limits with Node(durable=StreamLimits(...))",
             )
@@ -262,7 +262,7 @@ class StreamReader:
             if not time_s or not is_later:
                 return
             if message.sequence <= sequence:
-                self._log.error("the stream of durable events was restored or recreated, and later events are read")
+                self._log.error("the durable stream was restored or recreated, so reading continues with newer events")
         self._read, self._since_s = (message.sequence, message.time_s), 0.0
         self._ahead.append(message)
         self._ahead_bytes += len(message.body)
@@ -305,6 +305,6 @@ async def _consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
         raise ConfigurationError(
             f"the singleton cannot continue from the consumer {spec.name!r}, because {position.unsettled} of its "
             "events are still running or waiting for a retry. Run the agent without `singleton` until `agentbus ps` "
-            "shows no retrying events, and stop it before you start the singleton."
+            "shows no retrying events, and stop that agent before you start the singleton."
         )
     return position.settled_up_to

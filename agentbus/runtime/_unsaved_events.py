@@ -271,7 +271,7 @@ class PositionedEvents(UnsavedEvents):
             self._pausing = False
             self._notify()
         if self.torn:
-            raise StorageFailed("the checkpoint was not saved, because a durable handler was cancelled before its end")
+            raise StorageFailed("the checkpoint was not saved, because a running durable handler was cancelled")
 
     @asynccontextmanager
     async def commit(self) -> AsyncGenerator[bool]:

@@ -249,7 +249,7 @@ class Guard:
         self._positions = ClaimStore(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
 
     async def aclose(self) -> None:
-        """Store what the guard has not stored yet. A node that stops gracefully calls this method before `end`."""
+        """Store the pending replay protection records. A node that stops gracefully calls this method before `end`."""
         if self._positions is not None:
             await self._positions.flush()
 

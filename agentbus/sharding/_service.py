@@ -49,8 +49,8 @@ class ShardWorker(Agent):
         job: The job.
         config: The job's settings.
         standing: An object that reports whether each worker is trusted, on probation or quarantined, such as the
-            `Healer` of `agentbus.healing`. The default is the healer of ``healing=``. On other nodes, all workers are
-            trusted by default.
+            `Healer` of `agentbus.healing`. The default is the node's healer if ``healing=`` is set. Otherwise, all
+            workers are trusted by default.
         accuse: A function that is called when this worker finds a wrong segment, for example `Detection.accuse`.
             The default is `Context.accuse` if ``healing=`` has a reproducer for ``"lying"``. Otherwise, wrong segments
             are only logged.

@@ -1,4 +1,4 @@
-"""Measures singletons and the switch for self-healing, with real processes and a real nats-server.
+"""Measures singletons and ``healing=True``, with real processes and a real nats-server.
 
 A `fleet` is a server with some `member` processes, which host the `agents`. The modules `exact`, `takeover` and
 `healing` cause faults in a fleet, and return each measurement as a `figure` with its limit.

@@ -32,7 +32,7 @@ class Books(Message, package="bench.failover"):
 
 
 class Till(CheckpointedAgent):
-    """Counts each fare separately, so that a loss cannot hide a repetition."""
+    """Counts each fare separately, so that a lost fare cannot hide a duplicate."""
 
     singleton = True
 

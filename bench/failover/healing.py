@@ -78,7 +78,7 @@ async def quarantined_bidder(folder: Path, *, identities: bool) -> list[Figure]:
         await _convict(cabs)
         winners = await _winners(cabs, JOBS)
         if _restarts(cabs, FAULTY) or cabs.members[FAULTY].poll() is not None:
-            raise RunFailed("the cheat's node has stopped, so the jobs did not meet a quarantined bidder")
+            raise RunFailed("the cheat's node has stopped, so the jobs were not offered to a quarantined bidder")
     return [
         Figure("jobs that the quarantined cheat won", winners[FAULTY], at_most=0),
         Figure("jobs that honest cabs won", sum(winners[name] for name in HONEST), at_least=JOBS),

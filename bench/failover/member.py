@@ -17,7 +17,7 @@ WITHOUT_RESTARTS = "--without-restarts"
 
 
 class QuarantineOnly(Policy):
-    """Leaves a liar running, so that later jobs meet a quarantined bidder."""
+    """Leaves a liar running, so that later jobs are offered to a quarantined bidder."""
 
     @on_fault(LYING)
     def lying(self, fault: Trouble, known: Known) -> list[Action]:

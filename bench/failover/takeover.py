@@ -52,7 +52,7 @@ class Calls:
         self.failed = self.stale = 0
 
     def answered(self, books: Books, now_s: float) -> None:
-        """Take a reply. A reply of the former holder is stale if it arrives after a reply of the successor."""
+        """Record a reply. A reply from the former holder is stale if it arrives after a reply from the successor."""
         if books.token <= self._token:
             self.stale += self._succeeded
             return

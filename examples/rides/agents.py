@@ -111,7 +111,7 @@ class Dispatcher(Agent):
 
     @rpc(Ride, Fare)
     async def order(self, ride: Ride, ctx: Context) -> Fare:
-        """Arrange a ride. With infinite patience, a second cab comes only if the first one fails or falls silent."""
+        """Arrange a ride. A second cab comes only if the first one fails or stops sending heartbeats."""
         deal = await ctx.negotiate(ride, Distance, patience_s=math.inf)
         cab = deal.winners[0]
         if cab.result.km != ride.km:

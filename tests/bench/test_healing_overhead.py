@@ -15,8 +15,8 @@ def test_cpu_bars_cover_the_idle_share_its_growth_and_lost_nodes() -> None:
         return [{"nodes": 4, "alive": 4, "share": small}, {"nodes": 64, "alive": alive, "share": large}]
 
     assert cpu_misses(rows(0.015, 0.029)) == []
-    assert cpu_misses(rows(0.025, 0.03)) == ["an idle node uses 2.50% of a core, and the bar is 2%"]
-    assert cpu_misses(rows(0.01, 0.025)) == ["64 nodes cost 2.50 times as much, above 2"]
+    assert cpu_misses(rows(0.025, 0.03)) == ["an idle node uses 2.50% of a CPU core (limit: 2%)"]
+    assert cpu_misses(rows(0.01, 0.025)) == ["with 64 nodes, a node uses 2.50 times the CPU time (limit: 2)"]
     assert cpu_misses(rows(0.01, 0.01, 60)) == ["only 60 of 64 nodes were alive at the end"]
 
 

@@ -235,8 +235,8 @@ def test_node_with_healing_refuses_an_identity_without_the_names_of_the_services
     [
         (("--hang-timeout", "5"), "no effect without --heal"),
         (("--heal", "--hang-timeout", "0"), "not a time above 0"),
-        (("--heal-with", "cabs"), "is not MODULE:SETTINGS"),
-        (("--heal-with", ""), "is not MODULE:SETTINGS"),
+        (("--heal-with", "cabs"), "must have the form MODULE:SETTINGS"),
+        (("--heal-with", ""), "must have the form MODULE:SETTINGS"),
         (("--heal", "--workers", "2", "--url", "memory://"), "cannot share a memory:// broker"),
     ],
 )
@@ -250,8 +250,8 @@ async def test_wrong_use_of_heal_is_a_usage_error(cabs, words, text):
     [
         ("no_such_settings:HEALING", "no module 'no_such_settings'"),
         ("agentbus.healing:HEALING", "has no 'HEALING'. Its Healing objects are: none"),
-        ("agentbus.healing:Healing", "this is the class Healing. Name an object"),
-        ("agentbus:__version__", "this is of type str"),
+        ("agentbus.healing:Healing", "the value is the class Healing. Pass the name of an instance"),
+        ("agentbus:__version__", "the value is of type str"),
     ],
 )
 def test_heal_with_refuses_anything_but_a_healing_object(settings, text, monkeypatch):
@@ -266,7 +266,7 @@ def test_heal_with_refuses_anything_but_a_healing_object(settings, text, monkeyp
     [
         ("members", Membership, r"--heal already hosts .* Remove agent 'members' \(Membership\)"),
         ("healer", Healer, "--heal already hosts"),
-        ("healer", Agent, "--heal needs the name of agent 'healer'"),
+        ("healer", Agent, r"agent 'healer' \(Agent\) has a name that --heal reserves"),
     ],
 )
 def test_heal_refuses_agents_that_collide_with_its_services(name, kind, text):

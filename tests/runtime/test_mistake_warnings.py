@@ -86,7 +86,7 @@ def test_an_override_is_found_through_mixins_and_not_after_a_removal() -> None:
 @pytest.mark.parametrize(
     ("here", "there", "published", "topic", "remedy"),
     [
-        ([Archive], [], [False], "house.hall", "publish it with durable=True"),
+        ([Archive], [], [False], "house.hall", "publish the event with durable=True"),
         ([Siren], [], [True], "house.hall", 'add durable="NAME"'),
         ([Siren, Unrelated], [], [True], "house.hall", 'add durable="NAME"'),
         ([Archive], [Siren], [False], "house.hall", ""),

@@ -54,7 +54,9 @@ def _refuse_services(named: Mapping[str, type[Agent] | Agent]) -> None:
                 "--heal and host all three services yourself"
             )
         if name in SERVICE_NAMES:
-            raise UsageError(f"--heal needs the name of {_called(name, target)}. Choose another name with --name")
+            raise UsageError(
+                f"{_called(name, target)} has a name that --heal reserves for a service. Choose another with --name"
+            )
 
 
 def refuse_singletons(named: Mapping[str, type[Agent] | Agent]) -> None:
@@ -63,7 +65,7 @@ def refuse_singletons(named: Mapping[str, type[Agent] | Agent]) -> None:
         if (reason := target.__agentbus_singleton__) and not is_singleton(target):
             remedy = "Run it in a process of its own, without --workers"
             if target.__agentbus_service__:
-                remedy += ", or replace the services of self-healing with --heal"
+                remedy += ", or replace the self-healing services with --heal"
             elif not target.__agentbus_no_failover__:
                 remedy += ", or set `singleton = True` in its class, so that the other workers stand by"
             raise UsageError(f"{_called(name, target)} must exist only once, because {reason}. {remedy}")

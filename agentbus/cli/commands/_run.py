@@ -10,7 +10,7 @@ With --workers N, the command starts N worker processes, each with its own copy 
 and the events of queue groups are divided among these workers. Each worker runs its own timers, receives its own copy
 of all other events, and has its own state in memory.
 
-With --heal, the node also hosts the services of self-healing, and runs in a child process. The command starts that
+With --heal, the node also hosts the self-healing services, and runs in a child process. The command starts that
 process again if it crashes, hangs, or must restart because of a faulty agent.
 """
 
@@ -97,7 +97,7 @@ def configure(parser: ArgumentParser) -> None:
         "--hang-timeout",
         type=seconds,
         metavar="TIME",
-        help=f"with --heal: kill and restart a process whose event loop is blocked this long (default: {HANG_S:g} s)",
+        help=f"with --heal: kill and restart a process whose event loop is blocked for TIME (default: {HANG_S:g} s)",
     )
     parser.add_argument(
         "--reload", action="store_true", help="restart the agents when a Python file changes; meant for development"
@@ -165,8 +165,8 @@ def _settle_healing(arguments: Namespace) -> None:
         raise UsageError("--heal needs Linux or macOS. Host Membership, Detection and a Healer as agents instead")
     if arguments.heal_with is not None and not all(arguments.heal_with.partition(":")):
         raise UsageError(
-            f"--heal-with {arguments.heal_with!r} is not MODULE:SETTINGS. Write `HEALING = Healing(...)` in a module "
-            "such as settings.py, and pass settings:HEALING"
+            f"--heal-with {arguments.heal_with!r} must have the form MODULE:SETTINGS. Write `HEALING = Healing(...)` "
+            "in a module such as settings.py, and pass settings:HEALING"
         )
     arguments.hang_timeout = arguments.hang_timeout or HANG_S
 
@@ -191,7 +191,7 @@ def _healing_of(arguments: Namespace) -> bool | Healing:
         raise UsageError(f"{option}: the module has no {attribute!r}. Its Healing objects are: {there}") from None
     if not isinstance(value, Healing):
         what = f"the class {value.__name__}" if isinstance(value, type) else f"of type {type(value).__name__}"
-        raise UsageError(f"{option}: this is {what}. Name an object that agentbus.healing.Healing(...) has created")
+        raise UsageError(f"{option}: the value is {what}. Pass the name of an instance of agentbus.healing.Healing")
     return value
 
 

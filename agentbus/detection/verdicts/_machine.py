@@ -126,8 +126,8 @@ class Quorum:
     def lift(self, agent: PeerId, kind: str, now: float) -> list[Effect]:
         """End a verdict and close its cases, so that the agent can be convicted of this kind of fault again.
 
-        Other nodes may have ended the verdict earlier, and may already have decided the next round. The effects then
-        contain the new verdict.
+        Other nodes may have ended the verdict earlier, and may already have decided the next round. The returned
+        effects then contain the new verdict.
         """
         if self._convicted.pop((agent, kind), None) is None:
             return []

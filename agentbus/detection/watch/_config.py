@@ -32,7 +32,7 @@ class WatchConfig:
             sends its reports to the same nodes, and only those nodes probe it. The cost per node and the time to a
             verdict then do not depend on the size of the fleet. Use at least 2 f + 1 and at least `least`, and give the
             `Detection` agent the same name on all nodes. This setting takes precedence over `fanout`. With monitors,
-            the services of self-healing are not measured, and an idle node reports only every `stale_s` / 4 seconds.
+            the self-healing services are not measured, and an idle node reports only every `stale_s` / 4 seconds.
         deviations: sets the first limit, which is median + deviations * 1.4826 * MAD. The median and the MAD (median
             absolute deviation) are computed from the other agents' values. The factor 1.4826 converts the MAD of a
             normal distribution to its standard deviation (Hampel 1974).

@@ -78,7 +78,7 @@ class Watch:
     """The state machine that finds abnormal agents on the basis of the measurements that one node has collected.
 
     Args:
-        node: this node's name. A node never suspects its own agents, nor those of its other worker processes.
+        node: this node's name. A node never suspects its own agents, including those in its other worker processes.
         peers: the live agents.
         config: the settings.
     """
@@ -143,7 +143,7 @@ class Watch:
             history.last, history.at, history.fresh = value, now, True
 
     def keep_heard(self, nodes: Container[str]) -> None:
-        """Stop expecting reports from all nodes except these."""
+        """Expect reports only from these nodes from now on."""
         self._heard = {who: at for who, at in self._heard.items() if who.node in nodes}
 
     def convicted(self, kind: str, agent: PeerId) -> None:

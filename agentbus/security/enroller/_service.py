@@ -77,7 +77,7 @@ class Enroller(Agent):
     """
 
     __agentbus_singleton__ = "each copy would enforce the admission limits separately"
-    __agentbus_no_failover__ = "a standby would not know the enrolments, which are stored in a local folder"
+    __agentbus_no_failover__ = "the enrolments are stored in a local folder that a standby cannot read"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 

@@ -47,8 +47,8 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
-    A durable event is acknowledged only after a checkpoint contains it, so it changes the saved state at least once.
-    With ``singleton = True``, it changes the saved state exactly once.
+    A durable event is acknowledged only after a checkpoint contains its effect, so each event changes the saved state
+    at least once. With ``singleton = True``, each event changes the saved state exactly once.
 
     Attributes:
         checkpoint_bucket: The name of the bucket that stores the checkpoints. By default, all agents of a realm share

@@ -104,7 +104,7 @@ class SingletonLease:
             if self._has_checkpoints and (site := site_of(self._bus.transport)):
                 await _check_site(bucket, name, site)
         except Unauthorized as error:
-            remedy = f"Allow that with `agentbus realm change DIR --bucket {BUCKET}`"
+            remedy = f"Grant access with `agentbus realm change DIR --bucket {BUCKET}`"
             raise Unauthorized(f"{needs}: {error}. {remedy}.") from error
         except StorageFailed as error:
             raise StorageFailed(f"{needs} in JetStream: {error}") from error
@@ -197,5 +197,5 @@ async def _check_site(bucket: Bucket, name: str, site: str) -> None:
     if entry is not None and entry.value != site.encode():
         raise ConfigurationError(
             f"the checkpoints of the singleton {name!r} are at the site {entry.value.decode(errors='replace')!r}, but "
-            f"this node is at {site!r}. Run all candidates at one site, or give this agent another name."
+            f"this node is at {site!r}. Run all copies at one site, or give this agent another name."
         )
