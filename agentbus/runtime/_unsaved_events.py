@@ -304,9 +304,7 @@ class PositionedEvents(UnsavedEvents):
         try:
             await self._gate.drain()
             if self.torn:
-                raise StorageFailed(
-                    "the checkpoint was not saved, because a durable handler was cancelled before its end"
-                )
+                raise StorageFailed("the checkpoint was not saved, because a running durable handler was cancelled")
         except BaseException:
             self._lock.release()
             raise
