@@ -120,7 +120,7 @@ class Context(Speaker):
         """The fencing token of a singleton, or None for any other agent.
 
         Each node that takes over the singleton gets a higher token. During a network partition, two nodes can run the
-        singleton for a few seconds. To protect another system, send the token with each write, and make that system
+        singleton for up to 12 s. To protect another system, send the token with each write, and make that system
         refuse a token that is lower than the highest token that it has received.
         """
         return self._host.fencing_token

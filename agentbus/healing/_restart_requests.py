@@ -36,10 +36,6 @@ class RequestHost(Protocol):
         """Return whether this node knows of a fault of that agent or its node."""
         ...
 
-    def agents_to_rehost(self, life: Life) -> list[str]:
-        """Return the name of each agent that needs a new host after a fault."""
-        ...
-
     def is_peer(self, node: str, epoch: int, ctx: Context) -> bool:
         """Return whether that node is alive in that epoch, and is not quarantined."""
         ...
@@ -59,10 +55,17 @@ class _UnconfirmedRequest:
 
 
 class RestartRequestHandler:
-    """Holds restart and re-host requests until the fault is confirmed, and then calls the application."""
+    """Holds restart and re-host requests until the fault is confirmed, and then calls the application.
 
-    def __init__(self, host: RequestHost) -> None:
+    Args:
+        agents_to_rehost: returns the name of each agent that needs a new host after a fault.
+    """
+
+    def __init__(
+        self, host: RequestHost, agents_to_rehost: Callable[[Life], list[str]] = lambda life: [life.agent]
+    ) -> None:
         self._host = host
+        self._agents_to_rehost = agents_to_rehost
         self._done: dict[str, float] = {}
         self._pending: dict[str, _UnconfirmedRequest] = {}
 
@@ -115,7 +118,7 @@ class RestartRequestHandler:
         if asked.action == "restart":
             await self.restart_now(trouble, ctx)
         elif rehost is not None:
-            for agent in self._host.agents_to_rehost(trouble.life):
+            for agent in self._agents_to_rehost(trouble.life):
                 if await self._call("rehost", partial(rehost, agent, trouble.life.node, trouble.reason), trouble, ctx):
                     await self._answer("rehost", trouble, "hosted here", ctx)
 

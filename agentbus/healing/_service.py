@@ -204,7 +204,7 @@ class Healer(Agent):
         self._journal = HealingLogBuffer()
         self._storing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._hosting = RestartRequestHandler(self)
+        self._hosting = RestartRequestHandler(self, self._agents_to_rehost)
         self._answered: set[str] = set()
         self._roll_calls: list[set[str]] = []  # the answers to each roll call in progress
         self._peers: Sequence[Peer] = ()
@@ -303,7 +303,7 @@ class Healer(Agent):
         gone = [(run, known) for run, known in self._agents.items() if run not in agents]
         self._agents = dict(gone[-MAX_GONE:]) | agents
 
-    def agents_to_rehost(self, life: Life) -> list[str]:
+    def _agents_to_rehost(self, life: Life) -> list[str]:
         """Return the name of each agent that needs a new host after a fault. An empty name stands for the node."""
         known = [peer for peer in self._agents.get((life.node, life.epoch), ()) if not is_service(peer)]
         if life.agent:

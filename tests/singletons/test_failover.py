@@ -37,6 +37,24 @@ async def test_singleton_answers_as_soon_as_its_only_node_has_started(url):
         assert (await booked(node)).token > 0
 
 
+def test_holder_keeps_the_lease_after_each_candidate_was_disconnected_once():
+    async def scenario(sim):
+        await start(sim)
+        rider = await sim.node("rider")
+        for name in "ab":
+            sim.partition({name}, {"broker"})
+            await sim.restart("broker")  # The broker forgets the subscriptions of the node that cannot reconnect.
+            await sim.sleep(7)
+            assert (await booked(rider, 1)).node != name
+            sim.heal()
+            await sim.sleep(5)
+        holder = await booked(rider)
+        await sim.sleep(30)
+        assert await booked(rider) == holder
+
+    Simulation().run(scenario)
+
+
 def test_singleton_runs_on_one_node_while_the_others_stand_by():
     async def scenario(sim):
         nodes = await start(sim, "abc")

@@ -71,9 +71,7 @@ def test_waiting_events_survive_a_pause_that_is_longer_than_ack_wait_s():
         await sim.node("a", agents={"till": Impatient()})
         await pay(rider, range(10))
         await sim.sleep(0.3)
-        sim.freeze("a")
-        await sim.sleep(5)
-        sim.thaw("a")
+        asyncio.get_running_loop().virtual.now += 5  # as if the event loop had been blocked
         await sim.sleep(4)
         assert list((await booked(rider)).numbers) == list(range(10))
 

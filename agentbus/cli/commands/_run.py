@@ -162,7 +162,7 @@ def _settle_healing(arguments: Namespace) -> None:
             raise UsageError("--hang-timeout has no effect without --heal. Add --heal, or remove --hang-timeout")
         return
     if os.name != "posix":
-        raise UsageError("--heal needs Linux or macOS. Host Membership, Detection and a Healer as agents instead")
+        raise UsageError("--heal needs Linux or macOS. Host the agents with Node(healing=True) instead")
     if arguments.heal_with is not None and not all(arguments.heal_with.partition(":")):
         raise UsageError(
             f"--heal-with {arguments.heal_with!r} must have the form MODULE:SETTINGS. Write `HEALING = Healing(...)` "

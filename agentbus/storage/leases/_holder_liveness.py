@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from math import inf
 
 from ...errors import AgentBusError
 from ...messaging._sending_port import Port
 from ...messaging._serialization import Pace
 from ...peers import PeerView
 from ._model import Holder
+
+VERDICT_S = 1.0
+"""Seconds for which a verdict from probes is valid. The node may reconnect later, and hold the lease again."""
 
 
 class HolderLiveness:
@@ -32,18 +36,23 @@ class HolderLiveness:
         self._seen = False  # whether the peer view showed the holder
         self._nobody = False  # whether the last probe found no subscriber
         self._gone = 0
+        self._expires_s = inf  # when the current verdict ends
 
     def __call__(self, holder: Holder) -> bool:
         """Return whether the holder has ended."""
         bus = self._port.bus
         if holder.node == bus.name:  # a holder in this process releases the lease itself
             return holder.epoch < bus.epoch
-        if holder != self._holder:
-            self._holder, self._seen, self._nobody, self._gone = holder, False, False, 0
+        now = bus.loop.time()
+        if holder != self._holder or now > self._expires_s:
+            self._holder, self._seen, self._nobody, self._gone, self._expires_s = holder, False, False, 0, inf
         peers = () if self._peers is None else self._peers.alive()
         alive = any((peer.node, peer.id.epoch) == (holder.node, holder.epoch) for peer in peers)
         self._gone = self._gone + 1 if self._nobody else 0
-        if self._gone >= self._looks or (self._seen and not alive):
+        if self._gone >= self._looks:
+            self._expires_s = min(self._expires_s, now + VERDICT_S)
+            return True
+        if self._seen and not alive:
             return True
         self._seen = alive
         self._ask(holder)
