@@ -98,6 +98,7 @@ class _SentAward(NamedTuple):
     call: RequestCall
     inbox: str
     sent_s: float
+    accepted: Accept
 
 
 class Delegation(RequestCall, Generic[R]):
@@ -285,7 +286,7 @@ class Delegation(RequestCall, Generic[R]):
         bus = self._port.bus
         speaks = {self._speakers.get(name) for name in self._machine.done}
         bus.calls.remove(self)
-        for heard, _, _ in self._awards.values():
+        for heard, *_ in self._awards.values():
             if isinstance(heard, StreamingCall) and heard in speaks:
                 continue
             if not heard.over:
@@ -508,10 +509,14 @@ class Delegation(RequestCall, Generic[R]):
     def _check(self, bidder: str, now: float) -> None:
         """Check the standing and the heartbeats of a winner that is working."""
         bus = self._port.bus
-        heard, inbox, sent_s = self._awards[bidder]
+        heard, inbox, sent_s, _ = self._awards[bidder]
         if self._is_quarantined(bidder):
             self._cancel(bidder)
             heard.fail(quarantine_error(name_of(bidder)))
+            return
+        was_denied: Callable[[str], bool] | None = getattr(bus.transport, "was_denied", None)
+        if inbox and heard.responders is None and was_denied is not None and was_denied(inbox):
+            self._award_by_name(bidder)
             return
         if self._patient:
             blind = not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S
@@ -522,6 +527,22 @@ class Delegation(RequestCall, Generic[R]):
             # The winner has sent no heartbeat yet. Monitor its node, because a ping to its name may reach another copy.
             peer = peer_of(bidder)
             bus.lookout.meet(heard, peer.name, peer.epoch, inbox, sent_s)
+
+    def _award_by_name(self, bidder: str) -> None:
+        """Repeat an award that the broker has rejected. Permissions for earlier releases allow only names."""
+        bus, sent = self._port.bus, self._awards[bidder]
+        records = bus.shared(JobRecords)
+        if not records.awards_by_name:
+            records.awards_by_name = True
+            self._log.warning(
+                "this node may not send awards to the bidders' nodes, so an award can reach another copy of a bidder",
+                remedy=f"allow this node to publish to {bus.subjects.realm}.in.>",
+            )
+        if isinstance(sent.call, StreamingCall):
+            sent.call.end()
+        bus.calls.remove(sent.call)
+        records.end(bidder, self)
+        self._award(sent.accepted)
 
     def _next(self) -> float | None:
         """Return the time of the next wake-up."""
@@ -573,7 +594,7 @@ class Delegation(RequestCall, Generic[R]):
             self._speakers[bidder] = heard
             asking = IN_TIME if timeout_s < inf else IN_PARTS
         heard.port = port
-        self._awards[bidder] = _SentAward(heard, inbox, self._time())
+        self._awards[bidder] = _SentAward(heard, inbox, self._time(), effect)
         try:
             port.ask(self._route(message, name, inbox, asking), message, heard, timeout_s, cause)
         except AgentBusError as error:
@@ -594,13 +615,13 @@ class Delegation(RequestCall, Generic[R]):
         return route
 
     def _inbox_of(self, bidder: str) -> str:
-        """Return the inbox for a bidder's award, or an empty string if the bid names no node.
+        """Return the inbox for a bidder's award, or an empty string if the award must go to the bidder's name.
 
         Raises an `AgentBusError` if the node's name is invalid, or the bidder was quarantined after bidding closed.
         """
         if self._is_quarantined(bidder):
             raise Refused(QUARANTINED)
-        node = self._nodes[bidder]
+        node = "" if self._port.bus.shared(JobRecords).awards_by_name else self._nodes[bidder]
         return node and check_length(self._port.bus.lookout.where(node, peer_of(bidder).epoch))
 
     def _cancel(self, bidder: str) -> None:

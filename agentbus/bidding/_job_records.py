@@ -30,6 +30,7 @@ class JobRecords:
         decisions: The decisions of the node's buyers and bidders.
         audiences: The known bidders, by job type.
         at_work: The jobs in progress, by the winner's key. Change it only with `begin` and `end`.
+        awards_by_name: Whether awards go to the bidders' names, because this node may not publish to inboxes.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -37,6 +38,7 @@ class JobRecords:
         self.decisions = DecisionHistory(bus.clock_us)
         self.audiences: dict[str, KnownBidders] = {}
         self.at_work: dict[str, list[Delegation[Any]]] = {}
+        self.awards_by_name = False
 
     @cached_property
     def rng(self) -> Random:

@@ -109,6 +109,8 @@ class AccusationChecker:
         try:
             async with asyncio.timeout(self._config.reproduce_s):
                 said: FindingLike = await reproducer.reproduce(case.kind, case.accused, case.evidence)
+            if not hasattr(said, "value"):
+                raise TypeError(f"the reproducer returned {said!r}. Return Finding.CONFIRMED, DENIED or UNKNOWN.")
             return Finding(said.value)
         except TimeoutError:
             self._log.warning("reproduction took too long", kind=case.kind, evidence=case.evidence)

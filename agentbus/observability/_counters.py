@@ -40,6 +40,7 @@ class Counters:
         broken: The refused messages whose error concerns the agent's own resources, such as its storage or its model.
             Deliberate refusals and failed requests to other agents do not count.
         retried: The failed and broken messages that were further attempts at a durable event.
+        overdue: The expired requests whose handler was still running at a deadline of at least one second.
     """
 
     received: int = 0
@@ -56,6 +57,7 @@ class Counters:
     lost: int = 0
     broken: int = 0
     retried: int = 0
+    overdue: int = 0
 
     def note_error(self, error: Exception) -> None:
         """Record the exception of a handler. The caller has counted its message as failed or refused."""
@@ -95,6 +97,7 @@ class Counters:
             self.lost,
             self.broken,
             self.retried,
+            self.overdue,
         )
 
 

@@ -22,7 +22,7 @@ from ..observability._counters import AgentStatistics, Counters
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
 from ._background_tasks import BackgroundTask, PeriodicTask
-from ._dispatcher import Dispatcher, Work
+from ._dispatcher import Dispatcher, WorkKind
 from ._event_worker import EventWorker
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, let_go, settle
@@ -170,9 +170,9 @@ class AgentRunner(AgentHost):
                     raise AgentStopped(text) from error
                 self._count_restart(now)
                 rebuild = True  # the hooks may have run in part, so the next attempt needs a new instance
-                await self._pause_before_retry(decision.delay_s)
+                await self._pause_before_retry(decision.delay_s, error)
 
-    async def _pause_before_retry(self, delay_s: float) -> None:
+    async def _pause_before_retry(self, delay_s: float, error: Exception) -> None:
         await asyncio.sleep(delay_s)
         self._still_starting()
 
@@ -181,7 +181,7 @@ class AgentRunner(AgentHost):
         """The number of messages sent to this agent by name for which it has no behavior."""
         return self._intake.unhandled
 
-    async def accept(self, work: Work, *, quarantined: bool) -> None:
+    async def accept(self, work: WorkKind, *, quarantined: bool) -> None:
         """Subscribes to these kinds of work only. In quarantine, waiting work is returned to its senders too."""
         if self.state != "running":
             return
@@ -196,8 +196,9 @@ class AgentRunner(AgentHost):
                 PeriodicTask(
                     self,
                     spec,
-                    self.guarded(getattr(self.agent, spec.name)),
+                    getattr(self.agent, spec.name),
                     self.ticks.setdefault(spec.name, Counters()),
+                    self.until_allowed,
                 )
                 for spec in self.behaviors.every
             )

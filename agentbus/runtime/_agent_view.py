@@ -102,8 +102,11 @@ class AgentHost(ABC):
         return None
 
     def guarded(self, behavior: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
-        """Wraps a handler or a tick in the checks that must pass before it starts."""
+        """Wraps a handler, so that it starts with `until_allowed` if that can wait."""
         return behavior
+
+    async def until_allowed(self) -> None:  # noqa: B027 - only a singleton waits
+        """Waits until a handler or a tick may start."""
 
     # -- node services -------------------------------------------------------------------------------------------------
 

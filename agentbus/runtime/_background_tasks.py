@@ -74,18 +74,35 @@ class PeriodicTask:
     """Runs an `@every` behavior until it is ended or the agent stops running.
 
     Ticks run one after another. A late tick delays the next one, and missed ticks are not made up. A tick that blocks
-    many later ones is reported once.
+    many later ones is reported once. Each tick first awaits `until_allowed`, which does not count as part of it.
     """
 
-    __slots__ = ("_act", "_contexts", "_counters", "_due", "_host", "_over", "_resting", "_spec", "task")
+    __slots__ = (
+        "_act",
+        "_contexts",
+        "_counters",
+        "_due",
+        "_host",
+        "_over",
+        "_resting",
+        "_spec",
+        "_until_allowed",
+        "task",
+    )
 
     def __init__(
-        self, host: AgentView, spec: EverySpec, act: Callable[[Context], Awaitable[None]], counters: Counters
+        self,
+        host: AgentView,
+        spec: EverySpec,
+        act: Callable[[Context], Awaitable[None]],
+        counters: Counters,
+        until_allowed: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._host = host
         self._spec = spec
         self._act = act
         self._counters = counters
+        self._until_allowed = until_allowed
         self._resting = True
         self._over = False
         self._contexts = host.port.bus.shared(CleanContexts)
@@ -120,6 +137,8 @@ class PeriodicTask:
         while host.running and not self._over:
             shift = host.rng.uniform(-0.5, 0.5) * spec.jitter * spec.period_s if spec.jitter else 0.0
             await asyncio.sleep(max(0.0, self._due + shift - loop.time()))
+            if self._until_allowed is not None:
+                await self._until_allowed()
             self._resting = False
             began = loop.time()
             alarm = None if limit_s is None else loop.call_later(limit_s, warn)

@@ -106,7 +106,7 @@ UNKNOWN = Rate(per_s=100.0, burst=100)
 """The rate limit for "no such behavior" replies to one sender, on nodes with `Limits`."""
 
 
-class Work(IntFlag):
+class WorkKind(IntFlag):
     """The kinds of messages for which the broker chooses one of several receivers."""
 
     NAMED = 1
@@ -156,7 +156,7 @@ class Dispatcher:
         self._cancels: tuple[Cancel, ...] = ()
         self._bidders: tuple[Bidder, ...] = ()
         self._begun = False
-        self._work = Work(0)
+        self._work = WorkKind(0)
         self._answering: dict[str, BehaviorWorker] | None = None  # by request type, built on first use
         limits = host.port.bus.limits
         self._unknown = Buckets(UNKNOWN, limits.senders) if limits is not None else None
@@ -178,9 +178,9 @@ class Dispatcher:
                 self._bid(host.worker_of(spec), spec, intern(full_name(spec.type)))
         for subject, name, offer in self._shared():
             routes.join(subject, name, offer)
-        await self.accept(Work.ALL)
+        await self.accept(WorkKind.ALL)
 
-    async def accept(self, work: Work) -> None:
+    async def accept(self, work: WorkKind) -> None:
         """Subscribes to these kinds of work, and ends the subscriptions to the other kinds. Raises as `begin` does."""
         if not self._begun:
             return
@@ -188,16 +188,16 @@ class Dispatcher:
         host, subjects = self._host, self._realm.subjects
         new, listen = work & ~self._work, host.port.bus.listen
         self._work = work
-        if Work.NAMED in new:
+        if WorkKind.NAMED in new:
             self._named = listen(subjects.to_agent(host.name), self._directed, "", host.name)
-        for spec in host.behaviors.rpc if Work.UNDIRECTED in new else ():
+        for spec in host.behaviors.rpc if WorkKind.UNDIRECTED in new else ():
             name = intern(full_name(spec.type))
             self._undirected += (listen(intern(subjects.any(name)), host.worker_of(spec).offer, name, "any"),)
-        if Work.GROUPS in new:
+        if WorkKind.GROUPS in new:
             try:
                 await self._join_groups()
             except BaseException:
-                self._withdraw(Work.GROUPS)
+                self._withdraw(WorkKind.GROUPS)
                 raise
             self._withdraw(~self._work)  # `end` may have been called meanwhile
 
@@ -212,16 +212,16 @@ class Dispatcher:
                 for subject in self._realm.subjects.events(name, topic):
                     self._groups += (self._realm.routes.queue(subject, name, spec.queue, worker.offer),)
 
-    def _withdraw(self, work: Work) -> None:
+    def _withdraw(self, work: WorkKind) -> None:
         self._work &= ~work
-        if Work.GROUPS in work:
+        if WorkKind.GROUPS in work:
             for cancel in self._groups:
                 cancel()
             self._groups = ()
-        if Work.NAMED in work and self._named is not None:
+        if WorkKind.NAMED in work and self._named is not None:
             self._named.drain()
             self._named = None
-        if Work.UNDIRECTED in work:
+        if WorkKind.UNDIRECTED in work:
             for subscription in self._undirected:
                 subscription.drain()
             self._undirected = ()
@@ -269,7 +269,7 @@ class Dispatcher:
 
     def end(self) -> None:
         """Ends all subscriptions. A second call does nothing."""
-        self._withdraw(Work.ALL)
+        self._withdraw(WorkKind.ALL)
         for cancel in self._cancels:
             cancel()
         if self._begun:

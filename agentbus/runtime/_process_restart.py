@@ -64,6 +64,7 @@ def _first_directory() -> str:
 
 _FIRST_DIRECTORY = _first_directory()
 """The command line may contain relative paths, and the program may change its directory later."""
+_FIRST_PID = os.getpid()
 
 
 class ProcessRestart:
@@ -81,7 +82,13 @@ class ProcessRestart:
 
     @property
     def possible(self) -> bool:
-        """Whether the command line can start the program again. It cannot if the program came from standard input."""
+        """Whether the command line can start the program again.
+
+        It cannot if the program came from standard input, or if the command line is that of a parent process.
+        """
+        multiprocessing = sys.modules.get("multiprocessing")
+        if os.getpid() != _FIRST_PID or (multiprocessing is not None and multiprocessing.parent_process() is not None):
+            return False
         return sys.argv[0] not in ("", "-") and bool(sys.executable)
 
     def restart(self, node: str, error: Exception) -> None:

@@ -258,12 +258,19 @@ class RequestWorker(BehaviorWorker):
         if error is not None:
             self._answer_error(inbound, index, error, parsed=parsed)
         elif rang and not handling.task.cancelling():
-            self._expired(inbound, index, handling.speech.parts if handling.speech is not None else 0)
+            parts = handling.speech.parts if handling.speech is not None else 0
+            self.counters.overdue += not parts and self._is_overdue(inbound, index)
+            self._expired(inbound, index, parts)
         else:  # a stop or a restart, perhaps at the same time as the deadline
             answer(self.host, inbound, index, _cut_off(self.host))
             self.counters.dropped += 1
             return True
         return False
+
+    def _is_overdue(self, inbound: Inbound, index: int) -> bool:
+        """Whether a fair deadline has passed. The caller's cancellation can arrive just before that deadline."""
+        limit_s = inbound.frame.deadlines_ms[index] / 1000 if inbound.frame.deadlines_ms else 0.0
+        return limit_s >= 1.0 and self.host.port.bus.loop.time() - inbound.received_s >= 0.9 * limit_s
 
     def _expired(self, inbound: Inbound, index: int, parts: int = 0) -> None:
         """Counts an expired request. Only plain clients get an error reply, because agents track their own

@@ -67,6 +67,11 @@ def run(
         nonlocal name
         node = Node(url, realm=realm, name=name, identity=identity, agents=agents, healing=healing)
         name = node.name
+        if healing and not restarts.possible:
+            node.log.warning(
+                "self-healing cannot restart this process, so `run` raises AgentStopped when the node must restart",
+                remedy="start each node from a file with its own command, and not with multiprocessing or fork",
+            )
         options = f" --url {node.transport.url}" if url else ""
         if identity is not None:
             options += " --identity FILE"

@@ -26,7 +26,7 @@ from ..messaging._serialization import STANDBY_TYPE, NotStarted, StandbyQuery
 from ..transports._interface import Subscription
 from ._agent_runner import AgentRunner
 from ._behavior_worker import answer
-from ._dispatcher import Work
+from ._dispatcher import WorkKind
 
 T = TypeVar("T")
 
@@ -37,20 +37,21 @@ RETRY_S = 1.0
 class _StartFailed(Exception):
     """A start hook has failed, and supervision allows another attempt after `delay_s` seconds."""
 
-    def __init__(self, delay_s: float) -> None:
-        self.delay_s = delay_s
+    def __init__(self, delay_s: float, error: Exception) -> None:
+        self.delay_s, self.error = delay_s, error
 
 
 class SingletonRunner(AgentRunner):
     """Runs an agent while this node holds the agent's lease. The arguments are those of `AgentRunner`."""
 
-    __slots__ = ("_lease", "_standby", "_token")
+    __slots__ = ("_has_run", "_lease", "_standby", "_token")
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
         self._lease = upward.SingletonLease(Context(self), agent, lambda: node.connections, self._end_term)
         self._standby: Subscription | None = None
         self._token: int | None = None
+        self._has_run = False
 
     @property
     def fencing_token(self) -> int | None:
@@ -61,10 +62,13 @@ class SingletonRunner(AgentRunner):
 
         async def while_held(*args: Any) -> T:
             if not lease.confirmed:
-                await lease.wait_until_confirmed()  # The end of the term cancels this wait.
+                await self.until_allowed()
             return await behavior(*args)
 
         return while_held
+
+    async def until_allowed(self) -> None:
+        await self._lease.wait_until_confirmed()  # The end of the term cancels this wait.
 
     def refusal(self, text: str) -> Busy:
         return Busy(text) if self.state == "running" else NotStarted(text)
@@ -83,7 +87,7 @@ class SingletonRunner(AgentRunner):
             self._still_starting()
             self._offer_to_stand_by(True)
             if free:
-                await self._start_term(rebuild=False)
+                await self._start_term()
             else:
                 self._become("standby")
                 self._lifecycle = self.port.bus.loop.create_task(self._next_term(0.0), name=f"{self.name}: stand by")
@@ -93,7 +97,8 @@ class SingletonRunner(AgentRunner):
             await self._run_stop_hooks()
             raise
 
-    async def _start_term(self, *, rebuild: bool) -> None:
+    async def _start_term(self) -> None:
+        rebuild, self._has_run = self._has_run, True
         self._become("starting")
         self._token = self._lease.token
         for worker in self.workers.values():
@@ -115,24 +120,28 @@ class SingletonRunner(AgentRunner):
             await asyncio.sleep(delay_s)
             await self._lease.acquire()
             try:
-                await self._start_term(rebuild=True)
+                await self._start_term()
                 return
             except _StartFailed as failed:
+                self._report_failed_start(failed.error)
                 delay_s = max(failed.delay_s, RETRY_S)
             except AgentStopped:
                 await self._run_stop_hooks()
                 return
             except Exception as error:
-                self.log.error("the singleton could not start", error=f"{type(error).__name__}: {said(error)}")
+                self._report_failed_start(error)
                 lasting = isinstance(error, ConfigurationError) or not isinstance(error, AgentBusError)
                 delay_s = self._policy.max_backoff_s if lasting else RETRY_S
             await self._resign()
 
-    async def _pause_before_retry(self, delay_s: float) -> None:
+    def _report_failed_start(self, error: Exception) -> None:
+        self.log.error("the singleton could not start", error=f"{type(error).__name__}: {said(error)}")
+
+    async def _pause_before_retry(self, delay_s: float, error: Exception) -> None:
         if self._lifecycle is None:  # The first start must return or raise, so it keeps the lease.
-            await super()._pause_before_retry(delay_s)
+            await super()._pause_before_retry(delay_s, error)
         else:
-            raise _StartFailed(delay_s)
+            raise _StartFailed(delay_s, error)
 
     # -- ending a term ---------------------------------------------------------------------------------------------
 
@@ -146,7 +155,7 @@ class SingletonRunner(AgentRunner):
     def superseded(self) -> None:
         self._end_term("another process has saved its checkpoint")
 
-    async def accept(self, work: Work, *, quarantined: bool) -> None:
+    async def accept(self, work: WorkKind, *, quarantined: bool) -> None:
         """Gives up the lease in quarantine. Otherwise all work is accepted, because no other copy runs."""
         if self._lease.eligible == quarantined and self.state not in ("stopping", "stopped", "failed"):
             self._lease.eligible = not quarantined

@@ -18,6 +18,7 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Protocol
 
 from .. import _upward as upward
@@ -36,7 +37,7 @@ dead letter."""
 MAX_WAIT_S = 30.0
 """Seconds after which a singleton's save stops waiting for handlers, because they may be waiting for its caller."""
 STABLE_S = 10.0
-"""Seconds after which the earlier crashes of a singleton no longer count."""
+"""Seconds of reading events after which the earlier crashes of a singleton no longer count."""
 
 Settle = Callable[[bool], None]
 """Settles an event. The argument says whether a checkpoint contains the event."""
@@ -223,7 +224,7 @@ class PositionedEvents(UnsavedEvents):
     def __init__(self, host: _Host, save: Callable[[], Awaitable[None]], loaded: Progress) -> None:
         super().__init__(host, save)
         self._loaded = loaded
-        self._stable_s = host.port.bus.loop.time() + STABLE_S
+        self._stable_s = inf
         self._readers: dict[str, StreamReader] = {}
         self._readers_of: dict[str, list[StreamReader]] = {}
         self._gate = HandlerGate()
@@ -248,6 +249,7 @@ class PositionedEvents(UnsavedEvents):
         await reader.prepare(self._loaded.positions.get(spec.name))
         self._readers[spec.name] = reader
         self._readers_of.setdefault(consumer, []).append(reader)
+        self._stable_s = self._host.port.bus.loop.time() + STABLE_S
         reader.begin()
         return reader
 

@@ -20,7 +20,7 @@ from ..errors import AgentBusError
 from ..messaging._bus import Bus
 from ..peers import Peer, PeerId
 from ._agent_runner import AgentRunner
-from ._dispatcher import Work
+from ._dispatcher import WorkKind
 from ._peer_tags import groups_of
 
 CYCLE_S = 1.0
@@ -71,26 +71,26 @@ class Withdrawal:
     def _weight(self, peer: PeerId) -> float:
         return 1.0 if self._bus.standings is None else self._bus.standings.weight(peer)
 
-    def _work_of(self, runner: AgentRunner, weight: float) -> Work:
+    def _work_of(self, runner: AgentRunner, weight: float) -> WorkKind:
         """Return the kinds of work that an agent should receive now."""
         if weight <= 0:
-            return Work(0)
+            return WorkKind(0)
         if self._bus.loop.time() % CYCLE_S < weight * CYCLE_S:
-            return Work.ALL
+            return WorkKind.ALL
         peers = runner.peers.alive()
         me = next((peer for peer in peers if peer.id == PeerId(runner.name, self._bus.epoch)), None)
         if me is None:
-            return Work.ALL
-        return Work.ALL & ~_replaceable(me, [peer for peer in peers if self._weight(peer.id) > weight])
+            return WorkKind.ALL
+        return WorkKind.ALL & ~_replaceable(me, [peer for peer in peers if self._weight(peer.id) > weight])
 
 
-def _replaceable(me: Peer, better: Sequence[Peer]) -> Work:
+def _replaceable(me: Peer, better: Sequence[Peer]) -> WorkKind:
     """Return the kinds of an agent's work that the `better` agents can do in its place."""
-    work = Work(0)
+    work = WorkKind(0)
     if any(peer.id.name == me.id.name for peer in better):
-        work |= Work.NAMED
+        work |= WorkKind.NAMED
     if set(me.answers) <= {name for peer in better for name in peer.answers}:
-        work |= Work.UNDIRECTED
+        work |= WorkKind.UNDIRECTED
     if set(groups_of(me)) <= {name for peer in better for name in groups_of(peer)}:
-        work |= Work.GROUPS
+        work |= WorkKind.GROUPS
     return work

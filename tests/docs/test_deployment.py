@@ -244,6 +244,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
         publish, subscribe = ([pattern for row in rows for pattern in row[half]] for half in (0, 1))
         permissions = {"publish": publish, "subscribe": subscribe}
         users.append({"user": f"feature-{number}", "password": "x", "permissions": permissions})
+    released = {"publish": ["city.call.*", "city.closed.*", "city.to.*.*"]}
+    users.append({"user": "released-buyer", "password": "x", "permissions": released})
     extra = f"trace: true\nauthorization: {json.dumps({'users': users})}"
     running = NatsServer(tmp_path_factory.mktemp("permissions"), extra=extra).start()
     yield running
@@ -263,6 +265,16 @@ async def test_a_feature_needs_its_permissions_and_no_others(feature: str, serve
     }
     for patterns, subjects in zip(FEATURES[feature], used.values(), strict=True):
         assert [pattern for pattern in patterns if not any(matches(pattern, one) for one in subjects)] == []
+
+
+async def test_a_buyer_with_the_released_permissions_still_gets_its_results(
+    server: NatsServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    mine, theirs = (f"nats://{user}:x@{server.where}" for user in ("released-buyer", "anybody"))
+    async with other(theirs, Bidding()), worker(mine) as node:
+        for _ in range(3):
+            await node.delegate(Int64Value(value=1), StringValue, deadline_s=WITHIN_S)
+    assert caplog.text.count("allow this node to publish to city.in.>") == 1
 
 
 async def test_what_is_not_permitted_is_logged_and_the_request_ends_with_its_deadline(

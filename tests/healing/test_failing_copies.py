@@ -160,6 +160,25 @@ def test_a_failing_copy_is_on_probation_within_4_s_and_restarted_within_45_s(wor
     Simulation(1).run(scenario)
 
 
+def test_a_copy_whose_handlers_hang_until_the_deadline_is_restarted() -> None:
+    class Hanging(Agent):
+        @rpc(Job, Job)
+        async def answer(self, job: Job, ctx: Context) -> Job:
+            await asyncio.sleep(3600 if ctx.node == "n-0" else 0)
+            return job
+
+    async def scenario(sim: Simulation) -> None:
+        fleet = Fleet(sim)
+        for name in names(3):
+            await sim.node(name, agents={"copy": Hanging()}, healing=True)
+        await fleet.start([])
+        async with fleet.load(lambda node: node.request(Job(), Job, to="copy", timeout_s=2)):
+            await sim.until(lambda: fleet.acted_on("restart"), timeout_s=90.0)
+        assert fleet.acted_on() == {"n-0"}
+
+    Simulation(1).run(scenario)
+
+
 def test_a_copy_that_recovers_is_not_convicted_again_by_old_votes_or_values() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)

@@ -110,3 +110,23 @@ async def test_signal_during_the_pause_makes_run_return(folder, number, out):
         assert json.loads(await line_with(process.stderr, "the program restarts"))["in_s"] == 60
         ended = await end(process, number)
     assert (ended.status, ended.out) == (0, out)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+async def test_child_of_multiprocessing_does_not_run_the_command_line_of_its_parent(folder, method):
+    (folder / "launcher.py").write_text(f"""
+import multiprocessing, runpy
+
+if __name__ == "__main__":
+    print("launched", flush=True)
+    child = multiprocessing.get_context("{method}").Process(target=runpy.run_path, args=("prog.py",))
+    child.start()
+    child.join()
+""")
+    (folder / "fail").touch()
+    async with python("launcher.py", cwd=folder) as process:
+        out, err = await process.communicate()
+    assert out.count(b"launched") == 1
+    assert b"cannot restart this process" in err
+    assert b"must be restarted" in err.splitlines()[-1]

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent, AgentBusError, Context, StreamLimits, Supervision, on
+from agentbus import Agent, AgentBusError, Context, StreamLimits, Supervision, on, on_start
 from agentbus.errors import ConfigurationError
 from agentbus.runtime import _stream_reader
 from agentbus.storage import Bucket, Checkpoints
@@ -28,6 +28,12 @@ class Witness(Agent):
     @on(Fare, durable="witness")
     async def record(self, fare: Fare, ctx: Context) -> None:
         self.stored[ctx.delivery.sequence] = fare.number
+
+
+class SlowToStart(Till):
+    @on_start
+    async def load_model(self, ctx: Context) -> None:
+        await asyncio.sleep(11)
 
 
 async def keep_paying(node, count, pause_s):
@@ -155,6 +161,7 @@ def test_concurrent_handlers_can_all_save():
         (Till, "crash", None),
         (Till, "supervision", None),
         (Till, "crash", 3),
+        (SlowToStart, "crash", None),
         (Till, "crash", 1),
         (PlainTill, "crash", None),
         (PlainTill, "crash", 1),
@@ -183,10 +190,10 @@ def test_deadly_event_becomes_the_only_dead_letter(base, how, max_deliver):
                 await asyncio.sleep(1)
 
         rider = await sim.node("rider")
-        for name in "ab" if base is Till else "a":
+        for name in "a" if base is PlainTill else "ab":
             await sim.node(name, agents={"till": Supervised(die)})
         await pay(rider, range(40))
-        for _ in range(60):
+        for _ in range(150 if base is SlowToStart else 60):
             await sim.sleep(1)
             while crashed:
                 with suppress(AgentBusError):

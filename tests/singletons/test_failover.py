@@ -55,6 +55,60 @@ def test_holder_keeps_the_lease_after_each_candidate_was_disconnected_once():
     Simulation().run(scenario)
 
 
+def test_standby_starts_the_instance_that_it_was_given():
+    async def scenario(sim):
+        prepared = Till()
+        prepared.before = lambda till, fare, ctx: asyncio.sleep(0, till.numbers.append(-fare.number))
+        await sim.node("a", agents=[Till()])
+        standby = await sim.node("b", agents=[prepared])
+        await sim.stop("a")
+        await pay(standby, [1], 1.0)
+        assert list((await booked(standby)).numbers) == [-1, 1]
+
+    Simulation().run(scenario)
+
+
+def test_standby_that_cannot_read_the_checkpoint_logs_an_error():
+    class Newer(Till):
+        checkpoint_version = 2
+
+    async def scenario(sim):
+        await sim.node("a", agents={"till": Newer()})
+        await sim.node("b", agents=[Till()])
+        await sim.stop("a")
+        await sim.sleep(1)
+        assert any(entry["level"] == "error" and "downgrade_checkpoint" in entry["error"] for entry in sim.logs)
+
+    Simulation().run(scenario)
+
+
+def test_state_that_is_too_large_to_save_is_logged_as_an_error():
+    class Growing(Till):
+        def snapshot(self):
+            return bytes(len(self.numbers) * (33 << 20))
+
+    async def scenario(sim):
+        await pay(await sim.node("a", agents={"till": Growing()}), [1], 7.0)
+        assert set(logged(sim, "error")) == {"checkpoint not saved"}
+        sim.crash("a")
+
+    Simulation().run(scenario)
+
+
+def test_wait_for_the_lease_does_not_count_as_a_blocking_tick():
+    async def scenario(sim):
+        ticks = []
+        await sim.node("a", agents=[Ticker(ticks)])
+        sim.broker.stop_broker()
+        await sim.sleep(5)
+        sim.broker.start_broker()
+        await sim.sleep(5)
+        assert ticks[0][0] > 5
+        assert not any("@every" in event for event in logged(sim, "warning"))
+
+    Simulation().run(scenario)
+
+
 def test_singleton_runs_on_one_node_while_the_others_stand_by():
     async def scenario(sim):
         nodes = await start(sim, "abc")

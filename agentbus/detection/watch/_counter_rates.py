@@ -50,9 +50,10 @@ def _counts(agent: AgentStatistics) -> tuple[int, int, int, float]:
     durable event fails only once, so that the retries of one bad event cannot convict an agent.
     """
     heard = [counters for counters in agent.behaviors.values() if counters.received]
+    overdue = sum(counters.overdue for counters in heard)
     return (
-        sum(counters.handled + counters.failed + counters.refused - counters.retried for counters in heard),
-        sum(counters.failed + counters.broken - counters.retried for counters in heard),
+        overdue + sum(counters.handled + counters.failed + counters.refused - counters.retried for counters in heard),
+        overdue + sum(counters.failed + counters.broken - counters.retried for counters in heard),
         sum(counters.dropped - counters.limited for counters in heard),
         sum(counters.busy_s for counters in heard),
     )

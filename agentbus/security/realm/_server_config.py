@@ -19,6 +19,8 @@ from ...transports.embedded._websocket_config import websocket
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
 """The pings between the servers of a cluster. A hung server is dropped after about 6 s instead of nats-server's
 default of half a minute, so that its clients can be reached on other servers."""
+_CLIENT_PINGS = {"ping_interval": "5s", "ping_max": 2}
+"""A silent client is dropped after about 15 s instead of several minutes. Until then, it still gets requests."""
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 _SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")
 MAX_SERVERS = 9
@@ -109,6 +111,7 @@ def server(
         "max_subscriptions": limits.subscriptions,
         "authorization": {"timeout": limits.auth_timeout_s},
         "write_deadline": "10s",
+        **_CLIENT_PINGS,
         **({"log_file": log} if log else {}),
     }
     if cluster:

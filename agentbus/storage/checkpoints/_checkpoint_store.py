@@ -202,7 +202,8 @@ class Checkpoints:
         changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
         if len(state) > self._max_bytes or len(changes) > MAX_BATCH:
             raise PayloadTooLarge(
-                f"checkpoint {name!r} is too large, at {len(state)} bytes. Raise max_bytes, or keep less state"
+                f"checkpoint {name!r} is too large, at {len(state)} bytes. Keep less state. If you use "
+                "`Checkpoints` directly, you can also raise max_bytes"
             )
         return PendingWrite(self._backend, changes, prefix=f"{writer.name}~"), _Slot(0, number, len(chunks))
 

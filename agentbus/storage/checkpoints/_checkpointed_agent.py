@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from ...agents._agent import Agent, is_singleton
 from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context, host_of
-from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
+from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...messaging._site_placement import site_of
 from ...runtime._unsaved_events import PositionedEvents, Progress, UnsavedEvents
 from ...transports._stream_specs import REPLICAS, default
@@ -151,6 +151,8 @@ class CheckpointedAgent(Agent):
             raise
         except (StorageFailed, NotConnected) as error:
             ctx.log.warning("checkpoint not saved", error=str(error))
+        except AgentBusError as error:  # Supervision would treat this as a refusal, which is not logged as an error.
+            ctx.log.error("checkpoint not saved", error=str(error))
 
     @on_stop
     async def save_at_the_end(self, ctx: Context) -> None:

@@ -33,9 +33,12 @@ class PermissionErrorTracker:
     Args:
         interests: The transport's subscriptions.
         failed: Called when a receiver raises an exception.
+
+    Attributes:
+        denied: The subjects of the latest messages that the broker has rejected.
     """
 
-    __slots__ = ("_asked", "_failed", "_interests", "_refused")
+    __slots__ = ("_asked", "_failed", "_interests", "_refused", "denied")
 
     def __init__(
         self, interests: SubscriptionRegistry, failed: Callable[[ParserSubscription, Exception], None]
@@ -44,6 +47,7 @@ class PermissionErrorTracker:
         self._failed = failed
         self._asked: OrderedDict[str, deque[str]] = OrderedDict()
         self._refused: deque[str] = deque(maxlen=REFUSED)
+        self.denied: deque[str] = deque(maxlen=SUBJECTS)
 
     def asked(self, subject: str, reply: str) -> None:
         """Record a request to `subject` that expects a reply on `reply`."""
@@ -68,6 +72,8 @@ class PermissionErrorTracker:
         if kind == "subscription":
             self._refused.append(subject)
             return
+        if subject not in self.denied:
+            self.denied.append(subject)
         told = (
             f"this identity may not send to {subject!r}: its role does not allow it. If an older version created the "
             "realm, "

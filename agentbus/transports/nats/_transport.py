@@ -352,6 +352,10 @@ class NatsTransport(DomainAccess):
         if not self._restricted:  # a restricted connection tracks every request
             self._denials.asked(subject, reply)
 
+    def was_denied(self, subject: str) -> bool:
+        """Return whether the broker's permissions have recently rejected a message to `subject`."""
+        return subject in self._denials.denied
+
     def hold(self) -> None:
         """See `Transport.hold`."""
         link = self._links.link
