@@ -21,11 +21,11 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections import deque
-from collections.abc import Collection, Coroutine, Hashable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Hashable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from .._backoff import backoff_s
 from ..agents._agent_and_node_views import AgentView
@@ -36,6 +36,7 @@ from ..errors import (
     AgentBusError,
     ContentFailed,
     HandlerFailed,
+    NotConnected,
     PayloadTooLarge,
     SchemaMismatch,
     StorageFailed,
@@ -55,6 +56,8 @@ from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
 from ._unsaved_events import PositionedEvents, UnsavedEvents
 
+T = TypeVar("T")
+
 TURNS_OF = "_turns_of_"
 """The prefix of the inner behavior that runs the durable turns of a method."""
 MAX_IN_FLIGHT = 256
@@ -65,6 +68,8 @@ SETTLED = 16384
 """The number of settled events that are remembered. Up to twice as many may be stored."""
 EXCUSE_S = 1.0
 """The time limit in seconds for recording that a handler was cancelled."""
+RECORD_AGAIN_S = 1.0
+"""The pause in seconds after a singleton has failed to record an attempt."""
 CONTENT_POLL_S = (0.05, 5.0)
 """The first and the longest pause in seconds of an event whose content has not arrived at this site."""
 
@@ -337,16 +342,14 @@ class DurableWorker(BehaviorWorker):
         """Stores the attempt that starts now, and returns it with its number. Returns None if the job was settled."""
         before: Attempts | None = None
         try:
-            before = await self._log.of(job, self.on_spec.max_deliver)
+            before = await self._in_order(partial(self._log.of, job, self.on_spec.max_deliver))
             attempts = before.next(self._now_s())
             if not self._patience.spent(before):
-                await self._log.save(job, attempts)
+                await self._in_order(partial(self._log.save, job, attempts))
         except AgentBusError as error:
             # Without the entry the attempt would not count, and a handler that kills its process would run for ever.
             self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
-            self.host.failed(
-                self.spec.name, StorageFailed(f"an attempt was postponed because it cannot be recorded: {error}")
-            )
+            self._postponed(error)
             return None
         except asyncio.CancelledError:
             # A restart came before the handler began. The new entry may be stored already, so the old one replaces it.
@@ -362,6 +365,20 @@ class DurableWorker(BehaviorWorker):
             return None
         # Unless an entry says otherwise, the first delivery may have reached a handler of another process.
         return attempts, attempts.begun if before.first_s else max(attempts.begun, min(job.attempt, 2))
+
+    async def _in_order(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Reads or writes an attempt. A singleton repeats the call until it succeeds, so that no event overtakes."""
+        while isinstance(self.unsaved, PositionedEvents):
+            try:
+                return await call()
+            except (StorageFailed, NotConnected) as error:
+                self._postponed(error)
+                await asyncio.sleep(RECORD_AGAIN_S)
+        return await call()
+
+    def _postponed(self, error: AgentBusError) -> None:
+        text = f"an attempt was postponed because it cannot be recorded: {error}"
+        self.host.failed(self.spec.name, StorageFailed(text))
 
     def _cut_off(self, job: Job, attempts: Attempts) -> None:
         """Returns an event whose handler was cancelled by a stop or restart. This does not count as a failure."""
