@@ -31,9 +31,9 @@ PROBE_S = 2.0
 """The timeout of one probe."""
 QUORUM_S = 3.0
 """A leader that has not heard from a majority for this long cannot store. It sends a heartbeat every second."""
-PATIENCE_S = 5.0
-"""Seconds of failure before other servers are tried. Many elections end sooner."""
-DEPOSED_S = 22.0
+PATIENCE_S = 4.0
+"""Seconds from the start of the first failed probe until other servers are tried. Many elections end sooner."""
+DEPOSED_S = 24.0
 """The same for a transport without streams. It can only ask the cluster's leader whether a stream exists, and a deposed
 leader answers that for up to 20 s."""
 LONGEST_PAUSE_S = 8.0
@@ -88,14 +88,15 @@ class StorageMonitor:
             streams = self._streams
             if not self._jetstream.used and self._jetstream.restricted:
                 continue  # a role may ask only about the realm's own streams
+            asked_s = asyncio.get_running_loop().time()
             with suppress(AgentBusError):  # the connection was lost, and the next one is probed again
                 if self._links.link is not None and not await _works(self._jetstream, streams[number % len(streams)]):
-                    await self._recover()
+                    await self._recover(asked_s)
 
-    async def _recover(self) -> None:
+    async def _recover(self, since_s: float) -> None:
         """Return when all streams work again, or when the connection has ended."""
         link, time = self._links.link, asyncio.get_running_loop().time
-        patient_until_s = time() + (PATIENCE_S if self._jetstream.used else DEPOSED_S)
+        patient_until_s = since_s + (PATIENCE_S if self._jetstream.used else DEPOSED_S)
         searches = 0
         while link is not None and link is self._links.link:
             streams = self._streams
