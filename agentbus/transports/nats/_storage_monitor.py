@@ -7,6 +7,9 @@ seconds. A stream works if its leader answers and has recently heard from a majo
 If a stream keeps failing, the monitor asks the same questions through the other known servers. It moves only to a
 server at which more streams work, so it never moves back and forth. If no server is better, the connection stays,
 because live messages still flow.
+
+The monitor is deliberately slow to notice that only a few streams fail. If two servers cannot reach each other, streams
+keep electing leaders, and a monitor that probed all of them would also move nodes away from the one good server.
 """
 
 from __future__ import annotations
