@@ -14,6 +14,7 @@ import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from time import monotonic
 from typing import Protocol
@@ -362,8 +363,13 @@ class Renewal:
                 else:
                     longest = min(longest, COME_BACK_S)
                     fresh = await self._holder.come_back()
-                await self._holder.take(fresh, timeout_s=config.timeout_s)
-                log.info("identity renewed", until_s=fresh.enrolled.expires_s)
+                report = partial(log.info, "identity renewed", until_s=fresh.enrolled.expires_s)
+                try:
+                    await self._holder.take(fresh, timeout_s=config.timeout_s)
+                except asyncio.CancelledError:  # The node stops while it reconnects, but the credentials are stored.
+                    report()
+                    raise
+                report()
                 return
             except AgentBusError as error:
                 log.warning("identity not renewed", why=str(error), error=type(error).__name__)
