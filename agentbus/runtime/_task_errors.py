@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Iterable
+from typing import TypeVar
 
-from ..agents._handler_context import Context
 from ..errors import said
+
+C = TypeVar("C")
 
 
 def failure_of(raised: BaseException) -> Exception | None:
@@ -59,7 +61,7 @@ def let_go(task: asyncio.Task[None]) -> None:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(task))
 
 
-async def call(act: Callable[[Context], Awaitable[None]], ctx: Context) -> None:
+async def call(act: Callable[[C], Awaitable[None]], ctx: C) -> None:
     """Runs a tick or a hook. A stray `BaseException`, such as another task's `CancelledError`, is raised as an
     `Exception`.
     """
