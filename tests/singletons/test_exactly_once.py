@@ -43,6 +43,7 @@ async def keep_paying(node, count, pause_s):
         await asyncio.sleep(pause_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_events_count_once_and_in_order_through_random_faults(seed):
     async def scenario(sim):
@@ -155,6 +156,7 @@ def test_concurrent_handlers_can_all_save():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("base", "how", "max_deliver"),
     [
