@@ -343,10 +343,10 @@ class Negotiation:
         if len(ranked) < wanted:
             few = f"{len(ranked)} bids of at least {wanted}" if ranked else "no bid"
             refusals = self._by_name(self.refusals)
-            said = "; ".join(f"{name}: {why}" for name, why in list(refusals.items())[:3])
+            reasons = "; ".join(f"{name}: {why}" for name, why in list(refusals.items())[:3])
             silence = "no other agent answered" if ranked else "no agent answered"
             silence += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
-            return self._end(NoBids(f"{few}: {said or silence}", refusals=refusals))
+            return self._end(NoBids(f"{few}: {reasons or silence}", refusals=refusals))
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
@@ -391,11 +391,11 @@ class Negotiation:
         if len(self._until) + len(self._done) >= self._rule.winners:
             return []
         failures = self._by_name(self.failures)
-        said = "; ".join(f"{name}: {type(error).__name__}: {error}" for name, error in list(failures.items())[:3])
+        reasons = "; ".join(f"{name}: {type(error).__name__}: {error}" for name, error in list(failures.items())[:3])
         many = f"each of {len(self.failures)} winners failed"
         if self._until or self._done:
             many = f"{len(self.failures)} of {len(self._accepted)} winners failed, and no other bidder is left"
-        return self._end(AllFailed(f"{many}: {said}", failures=failures))
+        return self._end(AllFailed(f"{many}: {reasons}", failures=failures))
 
     # -- time ------------------------------------------------------------------------------------------------------
 
