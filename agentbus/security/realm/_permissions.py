@@ -16,6 +16,7 @@ Invariants:
   another stream's messages to subjects that more nodes may read.
 * A node writes its claims on durable events, the content of large events, and its history under its own name. Only
   `operator` reads the history.
+* Only `operator` and `enroller` read the register of members, and only `enroller` writes the records of nodes.
 * Only nodes that are enrolled for a job may use its streams and leases. Only nodes that are enrolled for an agent with
   an escrow ledger's name may write that ledger's bucket.
 
@@ -42,8 +43,14 @@ _READ = ("STREAM.INFO.{s}", "STREAM.MSG.GET.{s}")
 _CONSUME = ("CONSUMER.CREATE.{s}.*", "CONSUMER.INFO.{s}.*", "CONSUMER.MSG.NEXT.{s}.*")
 _MAKE = ("STREAM.CREATE.{s}", "STREAM.UPDATE.{s}")
 _RULE = ("STREAM.PURGE.{s}", "STREAM.MSG.DELETE.{s}", "STREAM.DELETE.{s}", "CONSUMER.DELETE.{s}.*")
-SERVICES = ("$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$KV.>")
-KINDS = ("log", "dead", "seen", "content", "epochs", "shard", "history")
+_ADMINISTER = (
+    *(f"$JS.API.{call}" for call in ("INFO", "STREAM.LIST", "STREAM.NAMES", "CONSUMER.LIST.*")),
+    *(f"$JS.API.STREAM.{verb}.*" for verb in ("INFO", "UPDATE", "SNAPSHOT")),
+    "$JS.SNAPSHOT.ACK.>",
+)
+"""The calls with which an operator inspects, enlarges and backs up all streams, including those of removed buckets."""
+SERVICES = ("$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$JS.SNAPSHOT.>", "$KV.>")
+KINDS = ("log", "dead", "seen", "content", "epochs", "shard", "history", "register")
 """The kinds of streams with subjects below the realm's name."""
 
 
@@ -142,6 +149,11 @@ class Layout:
         return found
 
 
+def register_stream(realm: str) -> str:
+    """The stream that holds the register of members, which the enrollers share."""
+    return f"agentbus_{realm}_register"
+
+
 def leases_of(job: str) -> str:
     """The bucket of a sharding job's leases."""
     return f"shard-{job}-leases"
@@ -173,7 +185,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     answers = (f"{realm}.in.*.*", f"{realm}.in.*.*.*")
     dead, seen, epochs, content = (f"agentbus_{realm}_{kind}" for kind in ("dead", "seen", "epochs", "content"))
     history, own_history = f"agentbus_{realm}_history", f"{realm}.history.{NODE}.>"
-    every = layout.streams
+    every, register = layout.streams, register_stream(realm)
     stored = dict.fromkeys(subject for subjects in every.values() for subject in subjects)
     shards = [stream for job in layout.jobs for stream in _job_streams(realm, job)]
     used = [stream for stream in every if stream not in (dead, seen, content, history, *shards)]
@@ -219,6 +231,8 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 own_history,
                 *_streams(every, ("STREAM.INFO.{s}",), _MAKE),
                 *_streams([epochs], _READ[1:]),
+                f"{realm}.register.>",
+                *_streams([register], _READ, _MAKE),
             ),
             subscribe=(inbox, *present, f"{realm}.to.{AGENT}.*", enrol, f"{realm}.all.{ENROL_TYPE}"),
         ),
@@ -234,6 +248,9 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 own_history,
                 *_streams(every, _READ, _CONSUME, _MAKE, _RULE),
                 *_settled(every),
+                f"{realm}.register.operator.>",
+                *_streams([register], _READ[1:], _MAKE[:1]),
+                *_ADMINISTER,
             ),
             subscribe=(inbox, *present, *heard, *asked, f"{realm}.log.>", f"{realm}.dead.>"),
         ),

@@ -70,7 +70,8 @@ def link_permissions(realm: str, site: str) -> dict[str, Permissions]:
 
 def _users_link(realm: str, site: str) -> Permissions:
     # Buckets and jobs may be added later. The link therefore allows all streams except the realm's fixed ones.
-    fixed = [f"agentbus_{realm}_{kind}" for kind in ("log", "dead", "seen", "content", "history", "epochs", *_OUTBOXES)]
+    kinds = ("log", "dead", "seen", "content", "history", "epochs", "register", *_OUTBOXES)
+    fixed = [f"agentbus_{realm}_{kind}" for kind in kinds]
     reads = ("STREAM.MSG.GET.{}", "CONSUMER.CREATE.{}.*", "CONSUMER.INFO.{}.*", "CONSUMER.MSG.NEXT.{}.*")
     live = (*(f"{realm}.{kind}.>" for kind in ("ev", "to", "any", "all", "call", "closed", "in")), f"{realm}.why")
     return Permissions(

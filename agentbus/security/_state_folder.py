@@ -1,0 +1,50 @@
+"""Find a writable folder for the identity files that a node renews while it runs.
+
+A container often has no home folder and a read-only file system. Its renewable state then goes into the temporary
+folder or into shared memory, and is lost with the container.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from ..errors import ConfigurationError
+from ..transports.embedded._config import state_home
+from ._credentials import RealmFile
+
+
+def realm_folder_name(realm: RealmFile) -> str:
+    """Return a folder name that differs even between realms of the same name."""
+    return f"{realm.realm}-{realm.account[1:9].lower()}"
+
+
+def identity_folder(realm: RealmFile) -> Path:
+    """Return a private, writable folder for this user's identities in a realm. Raises `ConfigurationError`."""
+    private = f"agentbus-{os.getuid()}"
+    parents: list[Callable[[], Path]] = [
+        lambda: state_home() / "identities",
+        lambda: Path(tempfile.gettempdir(), private),
+        lambda: Path("/dev/shm", private),
+    ]
+    for parent in parents:
+        with suppress(OSError, ConfigurationError):
+            folder = _private(_private(parent()) / realm_folder_name(realm))
+            tempfile.TemporaryFile(dir=folder).close()
+            return folder
+    raise ConfigurationError(
+        "there is no writable folder for the node's identity. Set AGENTBUS_HOME to a folder that this user can write."
+    )
+
+
+def _private(folder: Path) -> Path:
+    """Create a folder. Raises `OSError` if it exists, and another user could replace its files."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    found = folder.lstat()
+    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & stat.S_IWOTH:
+        raise PermissionError(folder)
+    return folder
