@@ -100,7 +100,7 @@ class KeyPair:
 
     @classmethod
     def load(cls, path: Path | str, kind: Kind = Kind.USER) -> Self:
-        """Load a key pair from a file that no other user may read. Raises `ConfigurationError`."""
+        """Load a key pair from a file that only its owner and group may read. Raises `ConfigurationError`."""
         path = Path(path)
         try:
             text = read_private(path)
@@ -180,17 +180,19 @@ class KeyPair:
 
 
 def read_private(path: Path) -> str:
-    """Read a file that no other user may read.
+    """Read a file that only its owner may change, and only its owner and its group may read.
 
-    The permissions are checked on the opened file, so replacing the path meanwhile does no harm.
+    Container platforms mount secrets with such a group. The permissions are checked on the opened file, so replacing
+    the path meanwhile does no harm.
 
     Raises:
-        ConfigurationError: Other users may read or change the file.
+        ConfigurationError: Everybody may read the file, or somebody other than its owner may change it.
         OSError, UnicodeDecodeError: The file cannot be read as text.
     """
     with path.open(encoding="utf-8") as file:
-        if os.fstat(file.fileno()).st_mode & 0o077:
-            raise ConfigurationError(f"{path} can be read by others: chmod 600 {shell_word(path)}")
+        if (mode := os.fstat(file.fileno()).st_mode) & 0o027:
+            access = "changed" if mode & 0o022 else "read"
+            raise ConfigurationError(f"{path} can be {access} by others: chmod 600 {shell_word(path)}")
         return file.read().removeprefix("\ufeff")  # Some editors add a byte order mark.
 
 

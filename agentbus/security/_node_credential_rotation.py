@@ -28,6 +28,7 @@ from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
 from ._frame_signing_guard import Guard
+from ._identity_file import IdentityFile, issue_times
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
 from .sealing._group_encryption import unsealed_key
@@ -45,7 +46,8 @@ class Identity:
 
     Args:
         credentials: The initial credentials.
-        path: The file in which to store renewed credentials. With None, they are not stored.
+        path: The file in which to store renewed credentials. With None, they are not stored. If the file cannot
+            be written, they are stored in agentbus's state folder, or else only in memory.
         renewal: When to renew the credentials. With None, they are never renewed.
         clock: A function that returns the current time in seconds since 1970.
         wire: A callable that takes the arguments of `NatsTransport` and returns the transport. For example, you can
@@ -83,8 +85,7 @@ class Identity:
         self._following = VoterSetFollower(self.electorate, self.realm, self.node)
         self._following.take(credentials.epoch_set)
         self.renewals = 0
-        self._path = path
-        self._seen: tuple[int, int] | None = None
+        self._file = IdentityFile(path, credentials) if path is not None else None
         self._clock = clock
         self._wire = wire
         self._transport: NatsTransport | None = None
@@ -103,10 +104,14 @@ class Identity:
     ) -> Self:
         """Load a file that `agentbus identity enroll` has created. Each renewal rewrites the file.
 
+        The file may be a read-only mounted secret. Renewed credentials are then stored in agentbus's state folder
+        (``$AGENTBUS_HOME``), and this method uses that copy if it is newer than the file and has the same key.
+
         Raises:
-            ConfigurationError: The file is missing, other users can read it, or it holds no enrolled identity.
+            ConfigurationError: The file is missing, everybody can read it, its group can change it, or it holds no
+                enrolled identity.
         """
-        held = Credentials.load(path)
+        held = IdentityFile(Path(path), Credentials.load(path)).load()
         return cls(held, path=Path(path), renewal=renewal or RenewalConfig(), clock=clock, wire=wire)
 
     @property
@@ -176,7 +181,7 @@ class Identity:
         """Store new credentials, and open a new connection with them before closing the old connection.
 
         Raises:
-            ConfigurationError: The credentials belong to another node, or cannot be stored.
+            ConfigurationError: The credentials belong to another node.
             NotConnected, Unauthorized: Connecting with the new credentials failed. The current connection stays open.
         """
         if credentials.enrolled.node != self.node or credentials.realm.realm != self.realm:
@@ -188,9 +193,8 @@ class Identity:
     def _keep(self, credentials: Credentials) -> None:
         self._go_on(credentials)
         self.renewals += 1
-        if self._path is not None:
-            replace(credentials, epoch_set=self.electorate.signed).save(self._path)
-            self._seen = _stamp(self._path)
+        if self._file is not None:
+            self._file.save(replace(credentials, epoch_set=self.electorate.signed))
 
     def found(self) -> Credentials | None:
         """Check whether another program has replaced the credentials in the file. Return the new credentials, or None.
@@ -198,17 +202,17 @@ class Identity:
         `agentbus identity rotate` and `agentbus realm rotate` replace credentials, for example.
         """
         held = self.credentials
-        if self._path is None or (stamp := _stamp(self._path)) == self._seen:
+        if self._file is None or not self._file.changed():
             return None
-        self._seen = stamp
         try:
-            kept = Credentials.load(self._path)
+            kept = self._file.load()
         except ConfigurationError:
             return None
         told, now = kept.enrolled, held.enrolled
         if (told.node, told.realm) != (now.node, now.realm) or told.expires_s <= self._clock():
             return None
-        newer = (told.issued_s, kept.realm.issued_s) >= (now.issued_s, held.realm.issued_s)
+        # A secret with a new key may reach its mount only after the old key has been renewed once more.
+        newer = issue_times(kept) >= issue_times(held) or (self._file.outdated and kept.pair != held.pair)
         return kept if newer and (kept.enrolment, kept.realm) != (held.enrolment, held.realm) else None
 
     def _go_on(self, credentials: Credentials) -> None:
@@ -286,12 +290,3 @@ class Identity:
             tls=trusting(held.realm),
             tls_first=held.realm.tls_first,
         )
-
-
-def _stamp(path: Path) -> tuple[int, int] | None:
-    """Return a value that changes whenever the file is replaced."""
-    try:
-        told = path.stat()
-    except OSError:
-        return None
-    return told.st_mtime_ns, told.st_ino

@@ -25,13 +25,7 @@ def realm_folder_name(realm: RealmFile) -> str:
 
 def identity_folder(realm: RealmFile) -> Path:
     """Return a private, writable folder for this user's identities in a realm. Raises `ConfigurationError`."""
-    private = f"agentbus-{os.getuid()}"
-    parents: list[Callable[[], Path]] = [
-        lambda: state_home() / "identities",
-        lambda: Path(tempfile.gettempdir(), private),
-        lambda: Path("/dev/shm", private),
-    ]
-    for parent in parents:
+    for parent in _parents():
         with suppress(OSError, ConfigurationError):
             folder = _private(_private(parent()) / realm_folder_name(realm))
             tempfile.TemporaryFile(dir=folder).close()
@@ -41,9 +35,31 @@ def identity_folder(realm: RealmFile) -> Path:
     )
 
 
+def existing_identity_folders(realm: RealmFile) -> list[Path]:
+    """Return the folders that `identity_folder` may have returned to this user, without creating any."""
+    found: list[Path] = []
+    for parent in _parents():
+        with suppress(OSError, ConfigurationError):
+            found.append(_checked(_checked(parent()) / realm_folder_name(realm)))
+    return found
+
+
+def _parents() -> list[Callable[[], Path]]:
+    private = f"agentbus-{os.getuid()}"
+    return [
+        lambda: state_home() / "identities",
+        lambda: Path(tempfile.gettempdir(), private),
+        lambda: Path("/dev/shm", private),
+    ]
+
+
 def _private(folder: Path) -> Path:
     """Create a folder. Raises `OSError` if it exists, and another user could replace its files."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return _checked(folder)
+
+
+def _checked(folder: Path) -> Path:
     found = folder.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & stat.S_IWOTH:
         raise PermissionError(folder)

@@ -2,6 +2,8 @@
 
 The parent connects only while a renewal is due. A node receives all replies to its identity's name, so a parent that
 stayed connected would receive a copy of each reply to a worker.
+
+If neither the file nor a copy of it can be written, each worker renews the identity in its own memory.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from ..observability._loggers import get_logger
 from ..runtime._node import Node
 from ._credentials import Credentials
 from ._enrolment_renewal import COME_BACK_S, RenewalConfig
+from ._identity_file import IdentityFile
 from ._node_credential_rotation import Identity
 
 POLL_S = 0.25
@@ -27,14 +30,15 @@ POLL_S = 0.25
 
 
 class WorkerIdentity(Identity):
-    """An identity that adopts the credentials in its file, and never renews or writes them."""
+    """An identity that adopts the credentials in its file, and never writes them."""
 
     _polling: asyncio.Task[None] | None = None
 
     @classmethod
     def follow(cls, path: Path | str) -> Self:
         """Load an identity file. Raises as `Identity.load`."""
-        return cls(Credentials.load(path), path=Path(path))
+        file = IdentityFile(Path(path), Credentials.load(path))
+        return cls(file.load(), path=Path(path), renewal=None if file.can_store() else RenewalConfig())
 
     def begin(self, speaker: Speaker) -> None:
         super().begin(speaker)
@@ -61,6 +65,14 @@ class WorkerIdentity(Identity):
                     log.warning("the credentials in the identity file were not accepted", why=str(error))
 
 
+class _ParentIdentity(Identity):
+    """The identity for one renewal. All renewals share one `IdentityFile`, so that it warns only once."""
+
+    def __init__(self, file: IdentityFile) -> None:
+        super().__init__(file.load(), renewal=RenewalConfig())
+        self._file = file
+
+
 @asynccontextmanager
 async def renewing(path: Path | str, url: str | None) -> AsyncGenerator[None]:
     """Keep an identity file renewed during the block. An expired identity is renewed before the block starts.
@@ -68,11 +80,16 @@ async def renewing(path: Path | str, url: str | None) -> AsyncGenerator[None]:
     Raises:
         Unauthorized, NotConnected: The identity has expired, and could not be renewed.
     """
-    identity = Identity.load(path)
+    file = IdentityFile(Path(path), Credentials.load(path))
+    if not file.can_store():
+        file.warn_once(f"neither {path} nor a folder for a copy can be written", "memory")
+        yield
+        return
+    identity = _ParentIdentity(file)
     if identity.credentials.enrolled.expires_s <= time.time():
         async with Node(url, identity=identity):  # Connecting renews the identity.
             pass
-    task = asyncio.create_task(_renew_for_ever(path, url), name=f"{identity.node}: renewal for workers")
+    task = asyncio.create_task(_renew_for_ever(file, url), name=f"{identity.node}: renewal for workers")
     try:
         yield
     finally:
@@ -81,17 +98,17 @@ async def renewing(path: Path | str, url: str | None) -> AsyncGenerator[None]:
             await asyncio.wait([task], timeout=1.0)
 
 
-async def _renew_for_ever(path: Path | str, url: str | None) -> None:
+async def _renew_for_ever(file: IdentityFile, url: str | None) -> None:
     config, failures = RenewalConfig(), 0
     while True:
         try:
-            held = Credentials.load(path)
+            held = file.load()
             issued_s, expires_s = held.enrolled.issued_s, held.enrolled.expires_s
             left_s = issued_s + (expires_s - issued_s) * (config.at - config.jitter) - time.time()
             if left_s > 0:
                 await asyncio.sleep(min(left_s, COME_BACK_S))  # Another program may replace the file meanwhile.
                 continue
-            identity = Identity.load(path)
+            identity = _ParentIdentity(file)
             async with Node(url, identity=identity):  # The node's own renewal task does the work.
                 while identity.credentials.enrolment == held.enrolment:  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)

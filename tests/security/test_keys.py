@@ -81,7 +81,7 @@ def test_files_are_private_and_never_overwritten(tmp_path: Path) -> None:
     assert KeyPair.load(path) == pair
     with pytest.raises(ConfigurationError, match="never overwritten"):
         KeyPair.create().save(path)
-    path.chmod(0o640)
+    path.chmod(0o644)
     with pytest.raises(ConfigurationError, match=f"chmod 600 {path}"):
         KeyPair.load(path)
     with pytest.raises(ConfigurationError, match="agentbus identity new"):

@@ -1,0 +1,105 @@
+"""Read and write an identity file, which may be a read-only mounted secret.
+
+If the file cannot be written, renewed credentials go into a copy in `identity_folder`, or else stay in memory. A reader
+uses the copy only if it has the same key as the file and is newer, so that a replaced secret takes effect.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from ..errors import ConfigurationError
+from ..observability._loggers import get_logger
+from ._credentials import Credentials
+from ._state_folder import existing_identity_folders, identity_folder
+
+
+class IdentityFile:
+    """An identity file and its renewed copy.
+
+    Args:
+        path: The file.
+        credentials: Any credentials of the identity. They provide the names of the realm and the node.
+
+    Attributes:
+        outdated: Whether newer credentials than those in the file have been stored in a copy, or in memory.
+    """
+
+    def __init__(self, path: Path, credentials: Credentials) -> None:
+        self._path = path
+        self._realm, self._node = credentials.realm, credentials.enrolled.node
+        self._copy_name = f"{self._node}.renewed.id"
+        self._versions: list[tuple[int, int] | None] | None = None
+        self._warned = False
+        self.outdated = False
+
+    def load(self) -> Credentials:
+        """Return the newest credentials for the key in the file. Raises as `Credentials.load`."""
+        newest = Credentials.load(self._path)
+        for path in self._copies():
+            with suppress(ConfigurationError):
+                copy = Credentials.load(path)
+                if copy.pair == newest.pair and issue_times(copy) > issue_times(newest):
+                    newest, self.outdated = copy, True
+        return newest
+
+    def changed(self) -> bool:
+        """Return whether another program has replaced the file or its copy since the last call."""
+        previous, self._versions = self._versions, self._current_versions()
+        return previous != self._versions
+
+    def can_store(self) -> bool:
+        """Return whether other processes will be able to read the credentials that `save` stores."""
+        with suppress(ConfigurationError):
+            return os.access(self._path.resolve().parent, os.W_OK) or identity_folder(self._realm).exists()
+        return False
+
+    def save(self, credentials: Credentials) -> None:
+        """Write the file, or else its copy. The first time that the file cannot be written, log a warning."""
+        try:
+            credentials.save(self._path.resolve())  # A symbolic link must stay, because its target may be replaced.
+        except ConfigurationError as error:
+            self.outdated, location = True, "memory"
+            with suppress(ConfigurationError):
+                copy = identity_folder(self._realm) / self._copy_name
+                credentials.save(copy)
+                location = str(copy)
+            self.warn_once(str(error), location)
+            if self._versions is not None:  # The file itself may have been replaced since the last check.
+                self._versions[1:] = self._current_versions()[1:]
+        else:
+            self.outdated = False
+            self._versions = self._current_versions()
+
+    def warn_once(self, why: str, location: str) -> None:
+        """Log that renewed credentials are stored at `location` instead of in the file."""
+        if not self._warned:
+            self._warned = True
+            get_logger("agentbus.identity", node=self._node).warning(
+                "the identity file is read-only, so the renewed identity is stored elsewhere",
+                why=why,
+                stored_in=location,
+                remedy="Set AGENTBUS_HOME to a folder that survives restarts, or start the node with AGENTBUS_JOIN.",
+            )
+
+    def _copies(self) -> list[Path]:
+        return [folder / self._copy_name for folder in existing_identity_folders(self._realm)]
+
+    def _current_versions(self) -> list[tuple[int, int] | None]:
+        return [_version(path) for path in (self._path, *self._copies())]
+
+
+def issue_times(credentials: Credentials) -> tuple[int, int]:
+    """Return the times of the enrolment and of the realm's data, by which credentials are ordered."""
+    return credentials.enrolled.issued_s, credentials.realm.issued_s
+
+
+def _version(path: Path) -> tuple[int, int] | None:
+    """Return a value that changes whenever the file, or the target of a symbolic link, is replaced."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_mtime_ns, status.st_ino
