@@ -94,6 +94,8 @@ class StreamMonitor:
         state = await transport.stream_state(self._streams.log)
         setting, _ = state.fullest
         remedy = f"raise {setting} by Node(durable=StreamLimits({setting}=...)); in a realm, by Enroller(streams=...)"
+        if setting == "max_bytes":
+            remedy = f"raise max_bytes with {self._streams.subjects.command('cluster --max-bytes log=SIZE')}"
         self._warn(self._streams.log, state, f"when it is full the oldest events are dropped, handled or not: {remedy}")
         for consumer, reader in list(self._readers.items()):
             await self._look_at(transport, state, consumer, reader)

@@ -22,8 +22,10 @@ def realm_streams(realm: str, streams: Iterable[Mapping[str, Any]]) -> list[Mapp
     by_name = {stream["config"]["name"]: stream for stream in streams}
     owners = {name: _owner(stream["config"]) for name, stream in by_name.items()}
     realms = {realm, *filter(None, owners.values())}
-    for name in by_name:
-        if candidates := [each for each in realms if name.startswith(f"KV_{each}_")]:
+    for name, stream in by_name.items():
+        # Only the name is known of a stream whose servers are offline.
+        prefixes = ("KV",) if owners[name] or stream["config"].get("subjects") else ("KV", "agentbus")
+        if candidates := [each for each in realms if name.startswith(tuple(f"{start}_{each}_" for start in prefixes))]:
             owners[name] = max(candidates, key=len)
     return [by_name[name] for name in sorted(by_name) if owners[name] == realm]
 

@@ -51,7 +51,7 @@ from ._agent_runner import AgentRunner
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
 from ._node_connection import NodeConnection
-from ._node_identity_interface import NodeIdentity, whose
+from ._node_identity_interface import IDENTITY_EXPIRED, NodeIdentity, whose
 from ._node_state import NodeExtension, NodeState, nodes
 from ._process_restart import RestartRequested
 from ._withdrawal import Withdrawal
@@ -248,7 +248,12 @@ class Node(Speaker):
             return "the node is stopping"
         if state != "running" or not self.bus.settled.is_set():
             return "the node is starting"
-        return "" if self._transport.connected else "the broker is not reachable"
+        if self._transport.connected:
+            return ""
+        if getattr(self._identity, "expired", False):
+            return IDENTITY_EXPIRED
+        refused = getattr(self._transport, "refusal", None) is not None
+        return "the broker refuses the node's identity" if refused else "the broker is not reachable"
 
     def _open(self) -> None:
         connection = self._connection

@@ -11,6 +11,9 @@ from ..errors import ConfigurationError
 from ..peers import Electorate
 from ..transports._interface import FrameGuard, Transport
 
+IDENTITY_EXPIRED = "the node's identity has expired, and no enroller has renewed it"
+"""The reason that ``/readyz`` gives."""
+
 
 class NodeIdentity(Protocol):
     """The identity of a node, which also provides the node's connection."""

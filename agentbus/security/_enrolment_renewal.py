@@ -25,6 +25,7 @@ from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, U
 from ..observability._loggers import get_logger, traced
 from ._credentials import Credentials
 from ._enrolment_signatures import verified_enrolment
+from ._expiry_warnings import DAY_S, ENROLL_AGAIN, NOTICE_S, date_of
 from ._nkeys import KeyPair
 from .admission import Challenge, Voucher, join_proof, solve
 from .enroller._codec import (
@@ -50,6 +51,8 @@ START_S = 3.0
 """Seconds to wait for an enroller, which may have been started a moment ago."""
 COME_BACK_S = 60.0
 """The longest pause, in seconds, between two attempts after the enrolment has expired."""
+LONGEST_PAUSE_S = 3600.0
+"""The longest pause, in seconds, between two attempts before the enrolment has expired."""
 LOOK_S = 2.0
 """Seconds between two checks whether another program has replaced the credentials."""
 
@@ -88,7 +91,7 @@ class RenewalConfig:
         jitter: Renew earlier by a random fraction of the validity period, up to this value, so that the nodes of a
             fleet do not all renew at once.
         retry_s: The pause after the first failed attempt, in seconds. The pause doubles after each further failure, up
-            to a tenth of the validity period.
+            to a tenth of the validity period, or an hour if that is shorter.
         timeout_s: The timeout of one attempt, in seconds.
         valid_s: The validity to ask for, in seconds. With 0, the enroller decides.
 
@@ -300,7 +303,10 @@ class Renewal:
     def due_s(self) -> float:
         """Return the time of the next renewal, in seconds since 1970."""
         share = self._config.at - self._rng.uniform(0.0, self._config.jitter)
-        return self._holder.credentials.enrolled.issued_s + max(0, self._period_s()) * share
+        period_s = max(0, self._period_s())
+        # A long-lived identity must find out in time that it will not be renewed.
+        latest_s = period_s - NOTICE_S if period_s >= 2 * NOTICE_S else period_s
+        return self._holder.credentials.enrolled.issued_s + min(period_s * share, latest_s)
 
     def _period_s(self) -> int:
         """Return the validity without the site's reserve. It is not positive if the reserve is still missing."""
@@ -337,12 +343,14 @@ class Renewal:
     async def _renew(self, speaker: Speaker) -> None:
         """Retry until the renewal succeeds.
 
-        The pauses grow to a tenth of the validity period, and are at most `COME_BACK_S` after the enrolment has
-        expired.
+        The pauses grow to a tenth of the validity period or `LONGEST_PAUSE_S`, and are at most `COME_BACK_S` after the
+        enrolment has expired. For an identity that is valid for more than a day, only the first failure is logged, and
+        then one failure a day during the last `NOTICE_S`.
         """
         config = self._config
         period_s = self._period_s()
-        longest = max(config.retry_s, period_s / 10 if period_s > 0 else COME_BACK_S)
+        longest = max(config.retry_s, min(period_s / 10, LONGEST_PAUSE_S) if period_s > 0 else COME_BACK_S)
+        warn_at_s = 0.0
         for step in count():
             held = self._holder.credentials
             left_s = held.enrolled.expires_s - self._clock()
@@ -372,7 +380,12 @@ class Renewal:
                 report()
                 return
             except AgentBusError as error:
-                log.warning("identity not renewed", why=str(error), error=type(error).__name__)
+                expires_s = held.enrolled.expires_s
+                if period_s > DAY_S:
+                    log = log.bind(expires=date_of(expires_s), remedy=ENROLL_AGAIN)
+                if period_s <= DAY_S or left_s <= 0 or self._clock() >= warn_at_s:
+                    log.warning("identity not renewed", why=str(error), error=type(error).__name__)
+                    warn_at_s = max(self._clock() + DAY_S, expires_s - NOTICE_S)
             except Exception as error:
                 log.error("unexpected error during renewal", error=type(error).__name__, **traced(error))
             rest_s = backoff_s(step, config.retry_s, longest, random=self._rng.random, jitter=(0.5, 1.0))

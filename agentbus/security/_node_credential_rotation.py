@@ -13,6 +13,7 @@ says what to do.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -27,6 +28,7 @@ from ..transports.nats._transport import Endpoint, NatsTransport
 from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
+from ._expiry_warnings import Expiry, authority_expiry, identity_expiry, server_expiry, warn_daily
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from .electorate import Electorate
@@ -61,6 +63,8 @@ class Identity:
         renewals: How often this object has renewed its credentials.
     """
 
+    _renewed_elsewhere = False
+
     def __init__(
         self,
         credentials: Credentials,
@@ -90,6 +94,7 @@ class Identity:
         self._wire = wire
         self._transport: NatsTransport | None = None
         self._url: str | None = None
+        self._warnings: asyncio.Task[None] | None = None
         self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
         self._valid_s = renewal.valid_s if renewal is not None else 0
 
@@ -132,6 +137,11 @@ class Identity:
         """
         domain = site_of(self._transport) if self._transport is not None else ""
         return "" if domain == HUB else domain
+
+    @property
+    def expired(self) -> bool:
+        """Whether the newest credentials have expired."""
+        return self.credentials.enrolled.expires_s <= self._clock()
 
     @property
     def hears_all(self) -> bool:
@@ -252,17 +262,34 @@ class Identity:
         return Unauthorized(f"the identity of node {self.node!r} has expired{remedy}")
 
     def begin(self, speaker: Speaker) -> None:
-        """Start renewing the credentials and receiving the realm's new voter sets."""
+        """Start renewing the credentials, receiving the realm's new voter sets, and warning of expiry dates."""
+        # A joiner connects only for a moment, on behalf of another identity.
+        if self._transport is not None and self._warnings is None and self.credentials.enrolled.role != "joiner":
+            warnings = warn_daily(self._transport, self.node, self._expiries, self._clock)
+            self._warnings = asyncio.create_task(warnings, name=f"{self.node}: expiry warnings")
         if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
             self._following.begin(self._transport)
         if self._renewal is not None:
             self._renewal.begin(speaker)
 
     async def end(self) -> None:
-        """Stop renewing the credentials and receiving the realm's new voter sets."""
+        """Stop everything that `begin` has started."""
+        task, self._warnings = self._warnings, None
+        while task is not None and not task.done():
+            task.cancel()  # Repeated for the same reason as in `Renewal.end`.
+            await asyncio.wait([task], timeout=0.05)
         await self._following.end()
         if self._renewal is not None:
             await self._renewal.end()
+
+    def _expiries(self) -> list[Expiry]:
+        """Return the dates on which this node will stop working. `Renewal` warns of an identity that it renews."""
+        found, transport = authority_expiry(self.credentials.realm), self._transport
+        if transport is not None and (expires_s := transport.certificate_expires_s) is not None:
+            found.append(server_expiry(transport.server_name, expires_s, self.site))
+        if self._renewal is None and not self._renewed_elsewhere:
+            found += identity_expiry(self.credentials)
+        return found
 
     async def _endpoint(self, url: str | None) -> Endpoint:
         """Return the server and credentials for the next connection.

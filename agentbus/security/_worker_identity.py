@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Self
 
@@ -22,6 +22,7 @@ from ..observability._loggers import get_logger
 from ..runtime._node import Node
 from ._credentials import Credentials
 from ._enrolment_renewal import COME_BACK_S, RenewalConfig
+from ._expiry_warnings import Expiry
 from ._identity_file import IdentityFile
 from ._node_credential_rotation import Identity
 
@@ -33,6 +34,7 @@ class WorkerIdentity(Identity):
     """An identity that adopts the credentials in its file, and never writes them."""
 
     _polling: asyncio.Task[None] | None = None
+    _renewed_elsewhere = True
 
     @classmethod
     def follow(cls, path: Path | str) -> Self:
@@ -71,6 +73,16 @@ class _ParentIdentity(Identity):
     def __init__(self, file: IdentityFile) -> None:
         super().__init__(file.load(), renewal=RenewalConfig())
         self._file = file
+
+    def _expiries(self) -> list[Expiry]:
+        return []  # The workers warn.
+
+
+def has_expired(path: Path | str) -> bool:
+    """Return whether the newest stored credentials of an identity file have expired."""
+    with suppress(AgentBusError):
+        return IdentityFile(Path(path), Credentials.load(path)).load().enrolled.expires_s <= time.time()
+    return False
 
 
 @asynccontextmanager

@@ -9,7 +9,14 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed, UnknownScheme
-from agentbus.transports.embedded._config import ServerOptions, embedded_folder, render, server_folder, state_home
+from agentbus.transports.embedded._config import (
+    ServerOptions,
+    embedded_folder,
+    is_public,
+    render,
+    server_folder,
+    state_home,
+)
 from agentbus.transports.embedded._file_lock import make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import find_server
 
@@ -108,3 +115,12 @@ def test_locks(tmp_path: Path) -> None:
 def test_a_folder_of_unprintable_name_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ServerFailed, match="unprintable characters"):
         make_private(tmp_path / "new\nline")
+
+
+@pytest.mark.parametrize(
+    ("host", "pings"),
+    [("127.0.0.1", False), ("::1", False), ("localhost", False), ("0.0.0.0", True), ("::", True), ("broker", True)],
+)
+def test_only_a_server_on_a_public_address_drops_silent_clients_early(host: str, pings: bool) -> None:
+    config = render(ServerOptions(), Path("/a"), public=is_public(host))
+    assert ('ping_interval: "5s"\nping_max: 2\n' in config) == pings

@@ -22,7 +22,7 @@ from agentbus._shared_listeners import open_listeners
 from agentbus._subjects import check_name, worker_name
 from agentbus.errors import ConfigurationError
 from agentbus.observability._loggers import get_logger
-from agentbus.runtime._node_identity_interface import whose
+from agentbus.runtime._node_identity_interface import IDENTITY_EXPIRED, whose
 from agentbus.runtime._process_restart import RestartPauses
 from agentbus.runtime._run_entry_point import until_stopped
 
@@ -226,6 +226,11 @@ class WorkerPool:
         """Why the workers as a whole cannot take work, or an empty string."""
         if self._stopping:
             return "the workers are stopping"
+        if self._arguments.identity_file and all(slot.state == "starting" for slot in self._slots):
+            from agentbus.security._worker_identity import has_expired
+
+            if has_expired(self._arguments.identity_file):  # No worker can start, so none can report this.
+                return IDENTITY_EXPIRED
         return "the workers are starting" if any(slot.agents is None for slot in self._slots) else ""
 
     @property

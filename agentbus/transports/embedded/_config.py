@@ -14,6 +14,7 @@ import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -72,8 +73,20 @@ class ServerOptions:
             websocket(self.websocket_port, self.websocket_origins)
 
 
-def render(options: ServerOptions, folder: Path) -> str:
-    """Return the content of ``server.conf``. JSON strings are valid in nats-server's configuration language."""
+def is_public(host: str) -> bool:
+    """Return whether other machines may be able to reach a server that listens on this address."""
+    try:
+        return not ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host.lower() != "localhost"
+
+
+def render(options: ServerOptions, folder: Path, *, public: bool = False) -> str:
+    """Return the content of ``server.conf``. JSON strings are valid in nats-server's configuration language.
+
+    A `public` server drops a silent client after 15 to 20 s, because the client's machine may have lost its power. On
+    loopback, the kernel closes the connection of a dead process, and a silent client is usually paused in a debugger.
+    """
     store: dict[str, str | int] = {"store_dir": str(folder / "jetstream")}
     if options.sync_interval is not None:
         store["sync_interval"] = options.sync_interval
@@ -88,6 +101,8 @@ def render(options: ServerOptions, folder: Path) -> str:
         "logfile_max_num": 2,
         "jetstream": store,
     }
+    if public:
+        settings |= {"ping_interval": "5s", "ping_max": 2}
     if options.monitor_port is not None:
         settings["http"] = f"127.0.0.1:{options.monitor_port}"
     if options.websocket_port is not None:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.transports.embedded._config import ServerOptions, render, server_folder
+from agentbus.transports.embedded._config import ServerOptions, is_public, render, server_folder
 from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import (
     ServerAddress,
@@ -102,7 +102,8 @@ async def serve(
 
     Args:
         folder: The server's folder. The default is the folder of ``embedded://``.
-        host: The address to listen on. Clients on other machines send the password unencrypted.
+        host: The address to listen on. Clients on other machines send the password unencrypted. Unless
+            this is a loopback address, the server drops a silent client after 15 to 20 s.
         port: The port, or 0 for any free port.
         options: The server's options, or None for the defaults.
         credentials: The login. By default, it is read from the folder, or generated and stored there with mode 0600.
@@ -125,7 +126,7 @@ async def serve(
             "--data."
         )
     stamp = failure_stamp(where)
-    config = render(options or ServerOptions(), where)
+    config = render(options or ServerOptions(), where, public=is_public(host))
     child = await asyncio.to_thread(_start, where, lock, config, host, port, login)
     ended = _watch(child)
     try:

@@ -176,7 +176,8 @@ class EmbeddedServer:
     def _check_options(self) -> None:
         """Check the running server's options, and remember them in case this process has to restart the server."""
         config = (self._folder / CONFIG).read_text("utf-8")
-        if self._options is not None and config != render(self._options, self._folder):
+        options = self._options
+        if options is not None and all(config != render(options, self._folder, public=each) for each in (False, True)):
             raise ConfigurationError(
                 f"the embedded server in {self._folder} is already running with other options than {self._options}. "
                 "Use another name, or stop the programs that use it."

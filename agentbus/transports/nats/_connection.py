@@ -25,6 +25,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import ssl
 import sys
 from collections import deque
 from collections.abc import Callable
@@ -154,6 +155,12 @@ class NatsConnection(asyncio.Protocol):
             self.data_received(early)
         if not wire.is_reading():
             wire.resume_reading()
+
+    @property
+    def certificate_expires_s(self) -> float | None:
+        """When the server's TLS certificate expires, in seconds since 1970, or None without a verified certificate."""
+        certificate = self._wire.get_extra_info("peercert") if self._wire is not None else None
+        return ssl.cert_time_to_seconds(certificate["notAfter"]) if certificate else None
 
     # writing
 

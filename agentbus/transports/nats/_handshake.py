@@ -43,6 +43,8 @@ SERVER_FLOOR = (2, 14)
 _NONCE = re.compile(r"[A-Za-z0-9+/_=-]{1,128}")
 _NAMES = (62, 63, 64)
 """OpenSSL's error codes for a trusted certificate with the wrong host name, email address or IP address."""
+_EXPIRED = 10
+"""OpenSSL's error code for an expired certificate."""
 _DENIED = ("authorization", "authentication", "account", "credential", "revoked", "not allowed")
 
 
@@ -248,6 +250,11 @@ def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, id
         return NotConnected(
             f"{where} did not complete the handshake within {timeout_s:.3g} s: check that it is a NATS server and not "
             "overloaded, and whether it expects TLS first (tls_first=True)"
+        )
+    if isinstance(error, ssl.SSLCertVerificationError) and identity and error.verify_code == _EXPIRED:
+        return TlsRefused(
+            f"the certificate of {where}, or of the realm's authority, has expired. Run agentbus doctor DIR with the "
+            "realm's folder to see which, and agentbus realm renew DIR to renew the servers' certificate."
         )
     if isinstance(error, ssl.SSLCertVerificationError) and identity and error.verify_code not in _NAMES:
         return TlsRefused(

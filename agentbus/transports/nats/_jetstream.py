@@ -228,7 +228,8 @@ class JetStream:
             self.wire.note(
                 "stream",
                 f"stream {spec.name!r} has only {replicas} of {spec.limits.replicas} replicas ({shortage}), so it may "
-                "become unavailable when a server fails. Add servers or storage, and then pass replicas=3.",
+                "become unavailable when a server fails. Add servers or storage, and then run "
+                f"agentbus cluster --replicas {spec.limits.replicas}.",
             )
         return None
 

@@ -20,7 +20,9 @@ import random
 import secrets
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from typing import Any, cast
 
 from ..._subjects import check_name, check_subject
 from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
@@ -186,6 +188,12 @@ class NatsTransport(DomainAccess):
         return error if isinstance(error, Unauthorized) else None
 
     @property
+    def certificate_expires_s(self) -> float | None:
+        """When the connected server's TLS certificate expires, in seconds since 1970, or None if it is not known."""
+        link = self._links.link
+        return link.certificate_expires_s if link is not None else None
+
+    @property
     def storage_outages(self) -> int:
         """How often the transport was connected to a cluster, but could not store data for several seconds."""
         return self._faults.counts.get(CANNOT_STORE, 0)
@@ -277,8 +285,19 @@ class NatsTransport(DomainAccess):
             await self._links.close(timeout_s)
             self._interests.table.clear()
 
+    async def server_info(self, url: str, *, timeout_s: float = 5.0) -> Mapping[str, Any] | None:
+        """Return the INFO message of the server at one of this transport's URLs, or None if it cannot be reached."""
+        endpoint = await self._links.endpoint(timeout_s)
+        for server in servers(endpoint):
+            if server.url == url:
+                only = replace(endpoint, url=url, user=server.user, password=server.password, token=server.token)
+                with suppress(NotConnected, Unauthorized):
+                    async with self._visit(only, timeout_s) as there:
+                        return cast("NatsTransport", there.wire)._links.info
+        return None
+
     @asynccontextmanager
-    async def _visit(self, endpoint: Endpoint) -> AsyncGenerator[JetStream]:
+    async def _visit(self, endpoint: Endpoint, timeout_s: float = PROBE_S) -> AsyncGenerator[JetStream]:
         """Open a temporary second connection, and yield its JetStream client."""
 
         async def resolve() -> Endpoint:
@@ -286,7 +305,7 @@ class NatsTransport(DomainAccess):
 
         other = NatsTransport(endpoint.url, name=self._name, inbox_prefix=self._inbox_prefix, resolve=resolve)
         try:
-            await other.connect(timeout_s=PROBE_S)
+            await other.connect(timeout_s=timeout_s)
             yield other._stream
         finally:
             await other.close(timeout_s=0.1)

@@ -1,10 +1,11 @@
-"""Check a realm after an upgrade, and show how to fix each problem. The command changes nothing.
+"""Check a realm, for example after an upgrade, and show how to fix each problem. The command changes nothing.
 
-The command checks the settings of the broker's streams, and the agentbus version of each node.
+The command checks the settings and replicas of the broker's streams, and the agentbus version of each node.
 
 If you give the folder of a realm with identities, the command also checks the servers' permissions, NATS account
-exports and configuration. If all nodes that reply are up to date, the command suggests that you enable batch
-signatures, which let several durable events share one signature.
+exports and configuration, and reports certificates and long-lived identities that expire within 30 days. If all nodes
+that reply are up to date, the command suggests that you enable batch signatures, which let several durable events share
+one signature.
 
 The exit status is 1 if a problem is found. The suggestion does not count as a problem.
 """
@@ -15,15 +16,16 @@ import asyncio
 import json
 import re
 from argparse import ArgumentParser, Namespace
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from time import time
 from typing import Any
 
 from agentbus import __version__
-from agentbus._inspection._discovery import Census, read_services
+from agentbus._inspection._cluster_state import read_cluster
+from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.messaging._durable_stream_monitor import removal_command, set_by_older_node
@@ -35,12 +37,19 @@ from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING
 from agentbus.transports.nats._stream_configuration import needed_changes
 
-from .._broker_connection import linked, own_name
-from .._common_options import add_link, seconds
-from .._error_output import UsageError, printable
-from .._output import line, note, record
+from ..._common_options import add_link, seconds
+from ..._error_output import printable
+from ..._operator_connection import cluster_command, operator_link, realm_folder
+from ..._output import line, note, record
+from ._diagnosis import Diagnosis
+from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
 
 TIMEOUT_S = 2.0
+LIST_S = 10.0
+"""JetStream waits for several seconds before it lists a stream as unavailable."""
+MAX_SILENT_S = 30.0
+"""A server should drop a silent client within this many seconds."""
+PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -67,20 +76,9 @@ def execute(arguments: Namespace) -> int:
     return asyncio.run(diagnose(arguments))
 
 
-@dataclass(frozen=True, slots=True)
-class Diagnosis:
-    """Something that a realm lacks. The kinds are permissions, exports, server, stream and node."""
-
-    kind: str
-    problem: str
-    remedy: str
-
-
 async def diagnose(arguments: Namespace) -> int:
     """Print all findings, and return the exit status."""
-    if arguments.folder and arguments.link:
-        raise UsageError("DIR names the servers and the realm. Leave out --url, --realm and --identity.")
-    findings = _check_folder(arguments.folder, arguments.timeout) if arguments.folder else _check_link(arguments)
+    findings = _check_folder(arguments) if arguments.folder else _check_link(arguments)
     count = 0
     async for finding in findings:
         count += 1
@@ -95,39 +93,58 @@ async def diagnose(arguments: Namespace) -> int:
 
 
 async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
-    realm = arguments.realm
+    realm, identity = arguments.realm, arguments.identity
     specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
     starter = "a node of this version that uses durable events"
-    push = "Run: agentbus realm push DIR" if arguments.identity is not None else ""
-    if arguments.identity is not None:
-        note("Permissions, exports and servers are checked only with the realm's folder: agentbus doctor DIR")
+    push = "Run: agentbus realm push DIR" if identity is not None else ""
+    if identity is not None:
+        note(
+            "Permissions, exports, servers, client pings and most expiry dates are checked only with the realm's "
+            "folder: agentbus doctor DIR"
+        )
         starter = "the enroller of this version"
-    async with linked(arguments.url, realm, arguments.identity) as link:
+        for finding in identity_findings(identity.credentials):
+            yield finding
+    async with operator_link(arguments) as (link, _, urls):
+        if identity is not None:
+            for finding in connection_findings(link.transport, identity.site):
+                yield finding
+        elif not link.transport.url.startswith(("embedded:", "memory:")):
+            note(f"Client pings were not checked, because a client cannot read a server's settings. {PING_ADVICE}")
         async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
+            yield finding
+        async for finding in _check_replicas(link, realm, urls, arguments):
             yield finding
         async for finding in _check_nodes(link, realm, arguments.timeout):
             yield finding
 
 
-async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnosis]:
+async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     from agentbus.security.enroller._stream_specs import stream_specs
-    from agentbus.security.realm._operator_folder import RealmFolder
-    from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as, server_drift
+    from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
 
     configure_logs("error")
-    if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
-        folder /= "realm"  # the data folder of `agentbus server --secure`
-    realm, now_s = RealmFolder(folder), int(time())
-    name = realm.public.realm
+    realm, now_s, timeout_s = realm_folder(arguments), int(time()), arguments.timeout
+    folder = realm.folder
+    for finding in folder_findings(realm):  # These come first, because they may be why no server can be reached.
+        yield finding
     push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
     for kind, problem, remedy in await server_drift(realm, now_s, timeout_s):
         yield Diagnosis(kind, problem, remedy or push)
-    specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
-    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
-        link = CommandConnection(transport, f"{OPERATOR_NODE}.{own_name()}", name)
+    (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
+    for finding in _check_pings(settings, folder):
+        yield finding
+    async with operator_link(arguments) as (link, name, urls):
+        if getattr(realm.state, "machines", ()):
+            nodes = {service.node for service in await _services(link, timeout_s)}
+            for finding in findings_beside_machines(realm, settings.values(), nodes):
+                yield finding
+        specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
         async for finding in _check_streams(
             link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
         ):
+            yield finding
+        async for finding in _check_replicas(link, name, urls, arguments):
             yield finding
         upgraded = True
         async for finding in _check_nodes(link, name, timeout_s):
@@ -138,6 +155,35 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnos
             "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
             f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
         )
+
+
+def _check_pings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Diagnosis]:
+    """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
+    convert = shell_command("agentbus", "realm", "push", "--machines", folder)
+    for name, running in sorted(settings.items()):
+        silent_s = running.get("ping_interval", 0) / 1e9 * (running.get("ping_max", 0) + 1)
+        if silent_s > MAX_SILENT_S:
+            problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
+            yield Diagnosis("server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets them.")
+
+
+async def _check_replicas(
+    link: CommandConnection, realm: str, urls: Sequence[str], arguments: Namespace
+) -> AsyncIterator[Diagnosis]:
+    if not getattr(link.transport, "clustered", False):
+        return
+    try:
+        state = await read_cluster(link, realm, max(arguments.timeout, LIST_S), urls)
+    except Unauthorized:
+        yield _not_permitted("The streams' replicas", "$JS.API.STREAM.LIST", realm_folder=bool(arguments.folder))
+        return
+    if state.error:
+        yield Diagnosis(
+            "server", f"The streams' replicas could not be checked. {state.error}", "Read the servers' logs."
+        )
+    for stream in state.underreplicated:
+        problem = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
+        yield Diagnosis("stream", problem, f"Run: {cluster_command(arguments, state.wanted_replicas)}")
 
 
 async def _check_streams(
@@ -190,10 +236,13 @@ async def _check_streams(
 
 
 async def _has_agents(link: CommandConnection, realm: str, timeout_s: float) -> bool:
+    return any(service.realm == realm for service in await _services(link, timeout_s))
+
+
+async def _services(link: CommandConnection, timeout_s: float) -> list[Service]:
     with suppress(Unauthorized):  # `_check_nodes` reports this
-        answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census())
-        return any(service.realm == realm for service in read_services(answers, ()))
-    return False
+        return list(read_services(await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census()), ()))
+    return []
 
 
 async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Diagnosis]:

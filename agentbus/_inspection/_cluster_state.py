@@ -1,0 +1,198 @@
+"""Read which servers run, and the size and replicas of a realm's streams. No system account is needed.
+
+JetStream reports the replicas of each stream, but not the servers that hold none. Those are found in one of two ways.
+An identity lists the addresses of all servers, so each address is tried. Without identities, every server answers a
+request for the statistics of the client's own account. A stopped server without a replica is then not seen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
+from ..messaging._realm_streams import realm_streams
+from ..transports.nats._jetstream import ApiError
+from ..transports.nats._transport import NatsTransport
+from ._queries import CommandConnection
+
+SAFE_REPLICAS = 3
+"""A stream with this many replicas survives the loss of one server."""
+CONNECT_S = 4.0
+"""A server that accepts no connection within this many seconds counts as offline."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerStatus:
+    """A server. Its version is empty if the server did not answer."""
+
+    name: str
+    online: bool
+    version: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StreamStatus:
+    """A stream and its replicas.
+
+    Attributes:
+        max_bytes: The size limit, or -1 if there is none.
+        replicas: The configured number of replicas, or 0 if no server that holds the stream answers.
+        leader: The server that accepts writes, or an empty string if there is none.
+        servers: The servers that hold a replica.
+        offline: Those of `servers` that are offline.
+        lag: The number of operations by which the slowest replica that is online is behind the leader.
+    """
+
+    name: str
+    messages: int = 0
+    bytes: int = 0
+    max_bytes: int = -1
+    replicas: int = 0
+    leader: str = ""
+    servers: tuple[str, ...] = ()
+    offline: tuple[str, ...] = ()
+    lag: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterState:
+    """The servers and a realm's streams. If the streams could not be listed, `error` gives the reason."""
+
+    servers: Sequence[ServerStatus]
+    streams: Sequence[StreamStatus]
+    error: str = ""
+
+    @property
+    def wanted_replicas(self) -> int:
+        """The number of replicas that each stream should have on these servers."""
+        return min(SAFE_REPLICAS, len(self.servers))
+
+    @property
+    def underreplicated(self) -> list[StreamStatus]:
+        """The streams that have fewer replicas than `wanted_replicas`."""
+        return [stream for stream in self.streams if 0 < stream.replicas < self.wanted_replicas]
+
+
+async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, urls: Sequence[str] = ()) -> ClusterState:
+    """Read the servers and the realm's streams. `urls` are the servers' addresses in a realm with identities.
+
+    Raises:
+        ConfigurationError: The broker is not a NATS server.
+        Unauthorized: This connection may not list streams.
+    """
+    transport = link.transport
+    if not isinstance(transport, NatsTransport):
+        raise ConfigurationError(f"{transport.url} has no servers. Use embedded:// or a nats:// URL.")
+    streams: list[StreamStatus] = []
+    error = ""
+    try:
+        streams = [_stream_status(info, transport.server_name) for info in await list_streams(link, realm, timeout_s)]
+    except StorageFailed as failure:
+        error = str(failure)
+    holders = {name for stream in streams for name in stream.servers}
+    offline = {name for stream in streams for name in stream.offline}
+    if urls:
+        names = {url: f"{realm}-{number}" for number, url in enumerate(urls, 1)}
+        found = await _try_addresses(transport, names, min(timeout_s, CONNECT_S))
+    else:
+        found = await _ask_servers(link, transport, holders - offline, timeout_s)
+    servers = {name: ServerStatus(name, name not in offline) for name in holders} | {each.name: each for each in found}
+    # JetStream needs some time to notice that a server has stopped.
+    offline = {name for name, server in servers.items() if not server.online}
+    streams = [replace(each, offline=tuple(sorted({*each.offline, *offline} & {*each.servers}))) for each in streams]
+    return ClusterState([servers[name] for name in sorted(servers)], streams, error)
+
+
+async def call_jetstream(
+    link: CommandConnection, call: str, request: Mapping[str, Any], timeout_s: float
+) -> dict[str, Any]:
+    """Call ``$JS.API.{call}`` once. Raises `StorageFailed` (`ApiError` for an error reply) or `Unauthorized`."""
+    try:
+        body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
+    except (NoResponders, DeadlineExceeded):
+        raise StorageFailed(
+            f"JetStream did not answer {call}. Check that it is enabled, that most of the servers run, and that this "
+            "user may call it."
+        ) from None
+    reply: dict[str, Any] = json.loads(body)
+    if error := reply.get("error"):
+        reason = error.get("description", "no reason given")
+        raise ApiError(f"JetStream refused {call}: {reason}.", error.get("err_code", 0), reason)
+    return reply
+
+
+async def list_all(
+    link: CommandConnection, call: str, key: str, timeout_s: float
+) -> tuple[list[dict[str, Any]], list[str]]:
+    """Return the entries of all pages of a list, and the names of those whose servers did not answer."""
+    entries: list[dict[str, Any]] = []
+    missing: list[str] = []
+    offset = 0
+    while True:
+        page = await call_jetstream(link, call, {"offset": offset}, timeout_s)
+        entries += page.get(key) or ()
+        missing += page.get("missing") or ()
+        offset += page["limit"]
+        if offset >= page["total"]:
+            return entries, missing
+
+
+async def list_streams(link: CommandConnection, realm: str, timeout_s: float) -> list[Mapping[str, Any]]:
+    """Return JetStream's information on the realm's streams. An unavailable stream has only a name, and no state."""
+    entries, missing = await list_all(link, "STREAM.LIST", "streams", timeout_s)
+    return realm_streams(realm, [*({"config": {"name": name}} for name in missing), *entries])
+
+
+def _stream_status(info: Mapping[str, Any], own_server: str) -> StreamStatus:
+    config = info["config"]
+    if "state" not in info:
+        return StreamStatus(name=config["name"])
+    cluster: dict[str, Any] = info.get("cluster") or {}
+    leader: str = cluster.get("leader", "") if cluster.get("name") else own_server
+    followers: list[dict[str, Any]] = cluster.get("replicas") or []
+    return StreamStatus(
+        name=config["name"],
+        messages=info["state"]["messages"],
+        bytes=info["state"]["bytes"],
+        max_bytes=config["max_bytes"],
+        replicas=config["num_replicas"],
+        leader=leader,
+        servers=tuple(sorted({leader, *(each["name"] for each in followers)} - {""})),
+        offline=tuple(each["name"] for each in followers if each.get("offline")),
+        lag=max((each.get("lag", 0) for each in followers if not each.get("offline")), default=0),
+    )
+
+
+async def _try_addresses(transport: NatsTransport, names: Mapping[str, str], timeout_s: float) -> list[ServerStatus]:
+    """Connect to each address of the transport. `names` has the names for the servers that do not answer."""
+    urls = transport.url.split(",")
+    greetings = await asyncio.gather(*(transport.server_info(url, timeout_s=timeout_s) for url in urls))
+    return [
+        ServerStatus(info["server_name"], True, info["version"]) if info else ServerStatus(names.get(url, url), False)
+        for url, info in zip(urls, greetings, strict=True)
+    ]
+
+
+async def _ask_servers(
+    link: CommandConnection, transport: NatsTransport, expected: Collection[str], timeout_s: float
+) -> list[ServerStatus]:
+    """Ask all servers for their names. The `expected` servers are offline if they miss three requests."""
+    answers: dict[str, dict[str, Any]] = {}
+    with suppress(Unauthorized):
+        for _ in range(3):
+            bodies = await link.collect("$SYS.REQ.ACCOUNT.PING.STATZ", b'{"include_unused":true}', timeout_s=timeout_s)
+            answers |= {server["name"]: server for server in (json.loads(body)["server"] for body in bodies)}
+            if not bodies or {transport.server_name, *expected} <= answers.keys():
+                break
+    if (own := answers.get(transport.server_name)) is None:  # This user may not ask, or there is no system account.
+        return [ServerStatus(transport.server_name, True)]
+    return [ServerStatus(name, False) for name in expected if name not in answers] + [
+        ServerStatus(name, True, server["ver"])
+        for name, server in answers.items()
+        if server.get("jetstream") and all(server.get(key) == own.get(key) for key in ("cluster", "domain"))
+    ]

@@ -1,0 +1,74 @@
+"""Connect a command that takes either a realm's folder (``DIR``) or the options ``--url`` and ``--identity``."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
+from time import time
+from typing import TYPE_CHECKING
+
+from agentbus._inspection._queries import CommandConnection
+from agentbus.observability._log_setup import configure as configure_logs
+
+from ._broker_connection import CONNECT_S, linked, own_name
+from ._common_options import again
+from ._error_output import UsageError
+
+if TYPE_CHECKING:
+    from agentbus.security import Identity
+    from agentbus.security.realm._operator_folder import RealmFolder
+
+
+def realm_folder(arguments: Namespace) -> RealmFolder:
+    """Open the folder in ``DIR``. Raises `UsageError` or `ConfigurationError`."""
+    from agentbus.security.realm._operator_folder import RealmFolder
+
+    if arguments.link:
+        raise UsageError("DIR names the servers and the realm. Leave out --url, --realm and --identity.")
+    folder = arguments.folder
+    if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
+        folder /= "realm"  # the data folder of `agentbus server --secure`
+    return RealmFolder(folder)
+
+
+@asynccontextmanager
+async def operator_link(
+    arguments: Namespace, wait_s: float = 0.0
+) -> AsyncGenerator[tuple[CommandConnection, str, Sequence[str]]]:
+    """Yield a connection, the realm's name, and the URLs of its servers if the realm has identities.
+
+    `wait_s` is the time for which the command may need the connection, beyond a few minutes.
+    """
+    if arguments.folder is None:
+        async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+            yield link, arguments.realm, arguments.identity.credentials.realm.urls if arguments.identity else ()
+        return
+    configure_logs("error")
+    realm = realm_folder(arguments)
+    operator, name = _temporary_operator(realm, wait_s), realm.public.realm
+    transport = operator.connection()
+    await transport.connect(timeout_s=max(arguments.timeout, CONNECT_S))
+    try:
+        yield CommandConnection(transport, f"{operator.node}.{own_name()}", name), name, realm.public.urls
+    finally:
+        await transport.close()
+
+
+def _temporary_operator(realm: RealmFolder, wait_s: float) -> Identity:
+    """Issue an identity that is not entered in the register, and that expires soon after the command has ended."""
+    from agentbus.security import Credentials, Identity, KeyPair
+    from agentbus.security.realm._account_jwts import SYSTEM_S
+    from agentbus.security.realm._identity_issuer import Wanted, issue
+    from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE
+
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role="operator")
+    issued = issue(wanted, realm.signing("operator"), realm.public, int(time()), SYSTEM_S + int(wait_s))
+    return Identity(Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm.public))
+
+
+def cluster_command(arguments: Namespace, replicas: int) -> str:
+    """Return the command that raises the replicas of the same realm's streams."""
+    folder = [str(arguments.folder)] if arguments.folder else []
+    return again(arguments, "cluster", *folder, "--replicas", str(replicas))

@@ -1,0 +1,60 @@
+"""List the expiry dates of the certificates and identities in a realm's folder. No server is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ...observability._terminal_escaping import shell_command
+from .._credentials import Credentials, read_secret
+from .._expiry_warnings import DAY_S, Expiry, authority_expiry
+from .._nkeys import public_nkey
+from ._certificates import end_of
+from ._operator_folder import ENROLLER, RealmFolder
+from ._registry_file import read_books
+
+
+def folder_expiries(realm: RealmFolder) -> Iterator[Expiry]:
+    """Yield the expiries that concern every realm. Raises `ConfigurationError` if a file is damaged."""
+    authority = authority_expiry(realm.public)
+    yield from authority
+    for path in sorted(realm.folder.glob("servers/*/machine.pem")):  # These last as long as the authority.
+        expires_s = end_of(read_secret(path, "restore it from a backup")).timestamp()
+        yield from (Expiry(f"The machine certificate {path}", expires_s, each.remedy) for each in authority)
+    for site in realm.state.sites:
+        if (path := realm.folder / "sites" / site / "tls" / "server.pem").exists():
+            expires_s = end_of(read_secret(path, "create one with agentbus realm renew")).timestamp()
+            remedy = _renew(realm, f"copy {path.parent} to the site, and restart its server")
+            yield Expiry(f"The TLS certificate of site {site}", expires_s, remedy)
+    if realm.joiner.exists():
+        remedy = _renew(realm, "give the new file, or a new join token, to the nodes that have yet to join")
+        yield Expiry(f"The identity {realm.joiner}", Credentials.load(realm.joiner).enrolled.expires_s, remedy)
+    yield from _enrolled_by_hand(realm)
+
+
+def shared_certificate_expiry(realm: RealmFolder) -> Expiry:
+    """Return the expiry of the certificate that all servers without a machine file share."""
+    remedy = _renew(realm, f"copy {realm.folder / 'servers' / 'tls'} to servers on other machines, and reload them")
+    return Expiry("The servers' TLS certificate", end_of(realm.certificate).timestamp(), remedy)
+
+
+def enroller_expiry(realm: RealmFolder) -> dict[str, Expiry]:
+    """Return the expiry of ``enroller.id`` by the name of its node, or nothing if the file was moved away."""
+    if not (path := realm.enroller / ENROLLER).exists():
+        return {}
+    enrolled = Credentials.load(path).enrolled
+    remedy = _renew(realm, "copy the new file to the enroller if it runs on another machine")
+    return {enrolled.node: Expiry(f"The identity {path}", enrolled.expires_s, remedy)}
+
+
+def _enrolled_by_hand(realm: RealmFolder) -> Iterator[Expiry]:
+    for member in read_books(realm.enroller).members:
+        long_lived = member.role in ("operator", "approver") and member.until_s - member.issued_s > DAY_S
+        if long_lived and public_nkey(member.key) not in realm.state.revoked:
+            options = ("--realm-dir", realm.folder, "--node", member.node, "--role", member.role, "--valid", "365d")
+            enroll = shell_command("agentbus", "identity", "enroll", "FILE", *options)
+            remedy = f"Revoke it if it is no longer needed. Otherwise, replace its file: {enroll}"
+            yield Expiry(f"The identity of the {member.role} {member.node}", member.until_s, remedy)
+
+
+def _renew(realm: RealmFolder, then: str) -> str:
+    return f"Run {shell_command('agentbus', 'realm', 'renew', realm.folder)}. Then {then}."
