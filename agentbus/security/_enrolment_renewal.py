@@ -42,6 +42,7 @@ from .enroller._codec import (
 from .enroller._enrolment_decisions import TOKEN
 from .enroller._model import NEWCOMER, NONCE_BYTES, RENEWAL, Proofs, Wish
 from .realm._identity_issuer import Wanted
+from .realm._join_token import JoinToken
 from .realm._jwt import BATCH_SIGNATURES, decode, former_issuers, signing_keys
 
 MAX_BITS = 24
@@ -65,17 +66,20 @@ class NewcomerEvidence:
         join_key: The realm's join key, or empty.
         vouchers: Members' signatures for the application. The first signer is the sponsor.
         token: The key pair of a one-time token.
+        join_token: A join token, which replaces the join key.
         max_bits: The hardest proof of work that the newcomer solves.
     """
 
     join_key: str = field(default="", repr=False)
     vouchers: tuple[Voucher, ...] = ()
     token: KeyPair | None = None
+    join_token: JoinToken | None = None
     max_bits: int = MAX_BITS
 
     def proofs(self, application: bytes, solution: bytes = b"") -> Proofs:
+        by_key = join_proof(self.join_key, application) if self.join_key else b""
         return Proofs(
-            join=join_proof(self.join_key, application) if self.join_key else b"",
+            join=self.join_token.proof(application) if self.join_token else by_key,
             vouchers=self.vouchers,
             solution=solution,
             token=(self.token.key, self.token.sign(TOKEN + application)) if self.token else None,

@@ -424,6 +424,20 @@ def quotas(policy: Admission) -> Iterator[Quota]:
         yield policy
 
 
+def longest_quota_s(policy: Admission) -> float:
+    """Return the longest period of a policy's quotas in seconds, or 0 if it has no quota."""
+    return max((quota._period_s for quota in quotas(policy)), default=0.0)  # pyright: ignore[reportPrivateUsage]
+
+
+def release_puzzle(policy: Admission, solution: bytes) -> None:
+    """Let a solution be used again, because the admission that has used it could not be stored."""
+    if isinstance(policy, AllOf):
+        for each in policy.policies:
+            release_puzzle(each, solution)
+    elif isinstance(policy, Puzzle):
+        policy._spent.pop(solution[:-_COUNTER], None)  # pyright: ignore[reportPrivateUsage]
+
+
 def vouching(application: Application, members: Iterable[bytes], now: float) -> set[bytes]:
     """Return the members whose voucher for the application is still valid, excluding the applicant itself."""
     wanted = frozenset(members) - {application.key}

@@ -11,7 +11,7 @@ import json
 import socket
 import sys
 from argparse import Namespace
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -104,12 +104,15 @@ class SupervisedProcess:
 
 
 @asynccontextmanager
-async def start_child(role: str, words: Sequence[str], *, stop_s: float) -> AsyncGenerator[SupervisedProcess]:
+async def start_child(
+    role: str, words: Sequence[str], *, stop_s: float, environment: Mapping[str, str] | None = None
+) -> AsyncGenerator[SupervisedProcess]:
     """Run ``agentbus run`` until the block ends. The child then gets SIGTERM, and SIGKILL after `stop_s` seconds.
 
     Args:
         role: ``worker`` or ``reloaded``.
         words: The result of `run_arguments`.
+        environment: The child's environment, if it differs from the environment of this process.
     """
     (lines, their_lines), (replies, their_replies) = socket.socketpair(), socket.socketpair()
     descriptors = their_lines.fileno(), their_replies.fileno()
@@ -119,7 +122,7 @@ async def start_child(role: str, words: Sequence[str], *, stop_s: float) -> Asyn
     with lines, replies, their_lines, their_replies:
         reader, writer = await asyncio.open_connection(sock=lines.dup(), limit=MAX_LINE_BYTES)
         try:
-            process = await asyncio.create_subprocess_exec(*command, *words, pass_fds=descriptors)
+            process = await asyncio.create_subprocess_exec(*command, *words, pass_fds=descriptors, env=environment)
             their_lines.close()
             their_replies.close()
             try:

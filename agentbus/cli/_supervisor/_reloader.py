@@ -6,7 +6,7 @@ import asyncio
 import logging
 from argparse import Namespace
 from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from importlib.util import cache_from_source, find_spec
 from pathlib import Path
 
@@ -17,7 +17,8 @@ from agentbus.observability._loggers import get_logger
 from agentbus.runtime._run_entry_point import until_stopped
 
 from .._common_options import look_here_too
-from ._child_process import RELOAD_STOP_S, run_arguments, start_child
+from .._joining import child_environment
+from ._child_process import RELOAD_STOP_S, SupervisedProcess, run_arguments, start_child
 
 
 def watched_paths(agents: Sequence[str]) -> list[Path]:
@@ -62,7 +63,7 @@ async def _reload(arguments: Namespace) -> None:
     words = run_arguments(arguments, node_name=arguments.node_name)
     # The parent of workers needs time to kill them. If it died first, they would keep their ports and names.
     stop_s = arguments.drain + RELOAD_STOP_S * (3 if arguments.workers or arguments.heal else 1)
-    stop = asyncio.Event()
+    stop, environment = asyncio.Event(), child_environment(arguments)
     watcher = awatch(*paths, watch_filter=_SourceFilter(paths), ignore_permission_denied=True, stop_event=stop)
     async with aclosing(watcher):
         while True:
@@ -70,7 +71,7 @@ async def _reload(arguments: Namespace) -> None:
             try:
                 await asyncio.sleep(0)  # The watcher starts before the child reads any file.
                 log.info("watching for changes", folders=[str(path) for path in paths])
-                await _run_until(changed, words, stop_s)
+                await _run_until(changed, start_child("reloaded", words, stop_s=stop_s, environment=environment))
             except BaseException:
                 stop.set()
                 await asyncio.wait([changed])
@@ -88,9 +89,11 @@ async def _reload(arguments: Namespace) -> None:
                     Path(cache_from_source(file)).unlink()  # noqa: ASYNC240
 
 
-async def _run_until(changed: asyncio.Future[set[tuple[Change, str]]], words: Sequence[str], stop_s: float) -> None:
+async def _run_until(
+    changed: asyncio.Future[set[tuple[Change, str]]], child: AbstractAsyncContextManager[SupervisedProcess]
+) -> None:
     log = get_logger("agentbus.reload")
-    async with start_child("reloaded", words, stop_s=stop_s) as process:
+    async with child as process:
         ended = asyncio.ensure_future(process.wait())
         await asyncio.wait([changed, ended], return_when=asyncio.FIRST_COMPLETED)
         if not changed.done():

@@ -27,6 +27,7 @@ from agentbus.runtime._process_restart import RestartPauses
 from agentbus.runtime._run_entry_point import until_stopped
 
 from .._error_output import UsageError
+from .._joining import child_environment
 from .._output import record
 from ._child_process import RELOAD_STOP_S, SupervisedProcess, is_whole_node, run_arguments, start_child
 from ._watchdog import WorkerState, stack_of, until_hung
@@ -148,7 +149,7 @@ class WorkerPool:
         name = self._node if is_whole_node(arguments) else worker_name(self._node, slot.number)
         words = run_arguments(arguments, node_name=name)
         stop_s = arguments.drain + (RELOAD_STOP_S if arguments.parent else STOP_S)
-        async with start_child("worker", words, stop_s=stop_s) as process:
+        async with start_child("worker", words, stop_s=stop_s, environment=child_environment(arguments)) as process:
             slot.process = process
             tasks = [asyncio.create_task(self._serve(slot, process))]
             if arguments.heal:

@@ -28,13 +28,13 @@ from agentbus.runtime._node import Node
 from .._common_options import Subcommand, add_heal_names, add_subcommands, agent_names, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
-from ._realm._server_sync import pushed, sites_waiting, take_over
+from ._realm._server_sync import members_of, pushed, shared, sites_waiting, take_over
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import Credentials
     from agentbus.security._nkeys import KeyPair
     from agentbus.security.realm._identity_issuer import Wanted
-    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._registry_file import RegistryFile
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -325,6 +325,11 @@ def _enroll(arguments: Namespace) -> int:
             raise ConfigurationError(f"the realm has no site {arguments.site!r}. Add it with agentbus site add.")
         keep()
         made = realm.enroll(pair, wanted, int(time()), arguments.valid + realm.public.sites.get(arguments.site, 0))
+        shared(realm, "Until the enrollers know this identity, it has no vote and cannot be renewed after its expiry")
+        if realm.state.machines and wanted.role not in realm.state.machine_roles and arguments.valid <= 86400:
+            note(
+                f"The machines' enrollers do not renew the role {wanted.role}. For a longer validity, use --valid 365d."
+            )
     else:
         made = _joined(arguments, pair, wanted, keep)
         if arguments.site and arguments.site not in made.realm.sites:
@@ -458,7 +463,7 @@ def _revoke(arguments: Namespace) -> int:
             )
         users = [held.pair.public]
     else:
-        users = _keys_of(realm, arguments.who)
+        users = _keys_of(members_of(realm, connect=not arguments.no_push), arguments.who)
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
     jwt = realm.revoke(users[0], now_s, *users[1:])
@@ -468,12 +473,10 @@ def _revoke(arguments: Namespace) -> int:
     return 0
 
 
-def _keys_of(realm: RealmFolder, who: str) -> list[str]:
+def _keys_of(books: RegistryFile, who: str) -> list[str]:
     """Return the given public key, or all keys of the given node. Raises `ConfigurationError`."""
     from agentbus.security._nkeys import Kind, key_of, public_nkey
-    from agentbus.security.realm._registry_file import read_books
 
-    books = read_books(realm.enroller)
     if found := books.keys_of(who):
         return [public_nkey(key, Kind.USER) for key in found]
     alike = next((each.node for each in books.members if each.node.casefold() == who.casefold()), None)

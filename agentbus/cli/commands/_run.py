@@ -12,6 +12,9 @@ of all other events, and has its own state in memory.
 
 With --heal, the node also hosts the self-healing services, and runs in a child process. The command starts that
 process again if it crashes, hangs, or must restart because of a faulty agent.
+
+In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
+enrolls the node for its agents, and stores the node's identity below $AGENTBUS_HOME for the next start.
 """
 
 from __future__ import annotations
@@ -37,6 +40,7 @@ from agentbus.runtime._run_entry_point import host, on_best_loop
 
 from .._common_options import add_link, count, port, seconds
 from .._error_output import UsageError
+from .._joining import enroll, joining
 from .._output import record
 from .._user_module_imports import check_here, import_here, module_of
 
@@ -132,6 +136,11 @@ def execute(arguments: Namespace) -> int:
     if (arguments.workers or arguments.reload) and os.name != "posix":
         raise UsageError("--workers and --reload need Linux or macOS. Start the command several times instead")
     _settle_healing(arguments)
+    with joining(arguments):
+        return _run(arguments)
+
+
+def _run(arguments: Namespace) -> int:
     if arguments.parent:
         from .._supervisor._parent_link import ParentLink
 
@@ -141,6 +150,8 @@ def execute(arguments: Namespace) -> int:
 
             make = partial(_agents_of, arguments, partial(check_agents, arguments))
             return run_worker(arguments, parent, make, partial(_healing_of, arguments))
+    if arguments.reload or arguments.workers or arguments.heal:
+        enroll(arguments)
     if arguments.reload:
         from .._supervisor._reloader import reload_until_stopped
 
@@ -201,6 +212,7 @@ def _agents_of(arguments: Namespace, check: Check | None = None) -> dict[str, Ag
         from agentbus.monitoring import Monitor
 
         agents["(monitor)"] = Monitor(arguments.monitor[1], host=arguments.monitor[0])  # a monitor uses no name
+    enroll(arguments, agents)
     return agents
 
 

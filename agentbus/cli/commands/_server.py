@@ -1,7 +1,10 @@
 """Run a nats-server with JetStream in the foreground, until SIGTERM or Ctrl-C.
 
-Your agentbus programs on this machine find the server through its data folder. They use the default folder
-automatically. For another folder, connect to embedded://DIR, where DIR is the folder's absolute path.
+With FILE, the command runs one machine of a secure realm: its nats-server and an enroller, which admits nodes and
+renews their identities. The command restarts either after a failure, and applies a changed FILE while it runs.
+
+Without FILE, your agentbus programs on this machine find the server through its data folder. They use the default
+folder automatically. For another folder, connect to embedded://DIR, where DIR is the folder's absolute path.
 
 Other clients need the user name and password, which are stored in credentials.json in the data folder. The password is
 printed only with --show-credentials.
@@ -27,7 +30,7 @@ from agentbus.transports.embedded._foreground_server import ForegroundServer, se
 from agentbus.transports.embedded._server_guardian import free_port, listen_once
 
 from .. import _output as output
-from .._common_options import count, duration, port, tell
+from .._common_options import count, duration, port, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
 from ._realm._init_options import add_founding, check_founded, demands_of, files_of, given, layout_of
@@ -43,11 +46,24 @@ SOON = timedelta(days=30)
 
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
+        "file", type=Path, nargs="?", metavar="FILE", help="a machine file that 'agentbus realm init' has written"
+    )
+    parser.add_argument(
+        "--no-enroller", action="store_true", help="with FILE: run only nats-server, as a restore needs"
+    )
+    parser.add_argument(
+        "--valid", type=whole_seconds, metavar="TIME", help="with FILE: how long identities are valid (default: 1h)"
+    )
+    parser.add_argument(
         "--port", type=port, default=4222, help="the port to listen on; 0 picks a free port (default: 4222)"
     )
     parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
     parser.add_argument(
-        "--data", type=Path, metavar="DIR", help="the server's data folder (default: the folder that embedded:// uses)"
+        "--data",
+        type=Path,
+        metavar="DIR",
+        help="the server's data folder (default: the folder that embedded:// uses, or with FILE a folder below "
+        "$AGENTBUS_HOME)",
     )
     parser.add_argument(
         "--secure",
@@ -104,6 +120,10 @@ def _interval(text: str) -> str:
 def execute(arguments: Namespace) -> int:
     """Run the server, or print its configuration."""
 
+    if arguments.file is not None:
+        return _serve_machine(arguments)
+    if arguments.no_enroller or arguments.valid:
+        raise UsageError("--no-enroller and --valid need a machine file, as in: agentbus server HOST.server")
     if arguments.origin and arguments.websocket is None:
         raise UsageError("--origin is for a websocket: add --websocket PORT")
     if arguments.websocket is not None and not arguments.config_only:
@@ -123,6 +143,34 @@ def execute(arguments: Namespace) -> int:
         return 0
 
     return asyncio.run(_serve(arguments, folder, options))
+
+
+def _serve_machine(arguments: Namespace) -> int:
+    from agentbus.security._machine import Machine
+    from agentbus.security.realm._identity_issuer import LONGEST_S, VALID_S
+
+    parser = ArgumentParser()
+    configure(parser)
+    for name, default in vars(parser.parse_args([])).items():
+        if name not in ("file", "data", "no_enroller", "valid") and getattr(arguments, name) != default:
+            raise UsageError(
+                f"--{name.replace('_', '-')} cannot be combined with a machine file, which holds the server's "
+                "settings. Edit DIR/servers/N/server.conf, run agentbus realm push DIR, and copy the file again"
+            )
+    if (arguments.valid or 0) > LONGEST_S // 2:
+        raise UsageError(f"--valid is too long. Use at most {LONGEST_S // 2 // 86400}d")
+    configure_logs("info")
+    machine = Machine(
+        arguments.file, arguments.data, enroller=not arguments.no_enroller, valid_s=arguments.valid or VALID_S
+    )
+
+    def started(pid: int) -> None:
+        realm, number = machine.file.state.public, machine.file.number
+        server = {"server": f"{realm.realm}-{number}", "url": realm.urls[number - 1], "pid": pid}
+        tell(arguments, {"realm": realm.realm, **server, "data": str(machine.data)})
+
+    asyncio.run(until_stopped(machine.run(started), "machine"))
+    return 0
 
 
 def _free(websocket: int) -> int:

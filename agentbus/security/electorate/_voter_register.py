@@ -172,21 +172,27 @@ class Register:
         due += [member.until_s for member in self._members.values() if member.until_s < inf]
         return min(due, default=None)
 
-    def issue(self, now_s: float) -> tuple[EpochSet, bytes]:
-        """Return the current set and its signed bytes. A new set is issued only if something has changed."""
+    def issue(self, now_s: float, *, number: int = 0) -> tuple[EpochSet, bytes]:
+        """Return the current set and its signed bytes.
+
+        A new set is issued only if something has changed, or if the last set's number is lower than `number`. The new
+        set then has at least that number.
+        """
         self.expire(now_s)
         seats = tuple(member.seat(now_s) for _, member in sorted(self._members.items()))
         if len(seats) > MAX_SEATS:  # This can follow a merge of two registers. A partial set is better than none.
             kept = {seat.key for seat in sorted(seats, key=lambda seat: not seat.votes)[:MAX_SEATS]}
             seats = tuple(seat for seat in seats if seat.key in kept)
-        if self._last is None or seats != self._last.seats or self._last.issuer != self._issuer.key:
+        last = self._last
+        if last is None or seats != last.seats or last.issuer != self._issuer.key or last.number < number:
             self._last = EpochSet(
                 realm=self._realm,
-                number=self._last.number + 1 if self._last else 1,
+                number=max(last.number + 1 if last else 1, number),
                 issued_s=int(now_s),
                 issuer=self._issuer.key,
                 previous=digest(self._signed) if self._last else b"",
                 seats=seats,
             )
             self._signed = signed_epoch_set(self._last, self._issuer)
-        return self._last, self._signed
+            return self._last, self._signed
+        return last, self._signed

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from ...errors import Refused, Unauthorized
+from ...errors import Conflict, Refused, Unauthorized
 from .._credentials import RealmFile
 from .._enrolment_codec import decode_enrolment
 from .._enrolment_model import Enrolment, Token
@@ -22,6 +22,7 @@ from ..admission import (
     AllOf,
     Application,
     Challenge,
+    Decision,
     Declined,
     Probation,
     Puzzle,
@@ -29,13 +30,15 @@ from ..admission import (
     Quota,
     RealmKey,
     quotas,
+    release_puzzle,
     vouching,
 )
 from ..electorate._model import VOTERS
 from ..electorate._voter_register import Register
 from ..realm._admission_config import JOIN_KEY, PUZZLE, QUORUM, AdmissionConfig
 from ..realm._identity_issuer import REENTERING, REENTRY_S, VALID_S, IssuedCredentials, Wanted, issue_with_reentry
-from ._codec import signed_part
+from ..realm._join_token import check_token_proof, granting_key, is_token_proof
+from ._codec import decode_application, signed_part
 from ._model import NEWCOMER, RENEWAL, Request
 
 RESERVED = ("enroller", "joiner")
@@ -80,17 +83,52 @@ class EnrolmentTerms:
             )
 
 
-def policy_of(demands: AdmissionConfig, join_key: Callable[[], str], secret: bytes) -> Admission:
+class JoinCredential:
+    """Admits newcomers that have a current join token or the current join key.
+
+    Args:
+        join_key: Returns the join key that this enroller holds.
+        granter: Returns the public key that the operator has derived from the current join key.
+    """
+
+    def __init__(self, join_key: Callable[[], str], granter: Callable[[], bytes]) -> None:
+        self._by_key = RealmKey(join_key)
+        self._join_key = join_key
+        self._granter = granter
+
+    def decide(self, application: Application, now: float) -> Decision:
+        """See `Admission.decide`. Raises `Refused` for a token that does not allow the application."""
+        if is_token_proof(application.join):
+            names = decode_application(application.body)[0].names
+            check_token_proof(application.join, application.body, names, self._granter())
+            return Admitted()
+        if application.join and granting_key(self._join_key()).key != self._granter():
+            return Declined(
+                "the join key has been replaced, and this enroller does not have the new key. Use a join token, or "
+                "run agentbus realm push and copy the machine files again."
+            )
+        return self._by_key.decide(application, now)
+
+
+def machine_node(number: int) -> str:
+    """Return the node name of the enroller that runs beside a realm's server."""
+    return f"enroller-{number}"
+
+
+def policy_of(
+    demands: AdmissionConfig, join_key: Callable[[], str], secret: bytes, granter: Callable[[], bytes] | None = None
+) -> Admission:
     """Build the policy from a realm's settings. The quota comes last, because it counts what it admits.
 
     Args:
         demands: The settings.
         join_key: Returns the realm's join key, if it is demanded.
-        secret: Authenticates this enroller's puzzles until the enroller restarts.
+        secret: Authenticates the puzzles of the realm's enrollers.
+        granter: See `JoinCredential`. Without it, join tokens are not accepted.
     """
     policies: list[Admission] = []
     if JOIN_KEY in demands.admit:
-        policies.append(RealmKey(join_key))
+        policies.append(RealmKey(join_key) if granter is None else JoinCredential(join_key, granter))
     if k := demands.number(QUORUM):
         policies.append(Quorum(k))
     if bits := demands.number(PUZZLE):
@@ -218,6 +256,7 @@ class EnrolmentDecider:
 
         Raises:
             Refused, Unauthorized: The request is declined, and nothing has changed.
+            Conflict: A newcomer with a join token must choose another node name.
         """
         wish, wanted = request.wish, request.wish.wanted
 
@@ -242,6 +281,9 @@ class EnrolmentDecider:
         if request.admission == RENEWAL:
             held = self._renewal.check(request, now_s)
             register.check_proof(held.key, held.issued_s)
+            if held.role == "enroller":  # Nobody could renew the enroller after an outage, so it keeps its long period.
+                valid_s = max(valid_s, held.expires_s - held.issued_s)
+                until_s = int(now_s) + valid_s
             former, late = held.key, held.expires_s <= now_s
             register.renew(wanted.key, wanted.node, wanted.role, now_s, until_s=until_s, former=former, late=late)
             issued = self._issue(request, standing, now_s, valid_s)
@@ -252,6 +294,10 @@ class EnrolmentDecider:
             raise Refused(f"unknown admission {request.admission!r}: use {NEWCOMER} or {RENEWAL}")
 
         # Step 3: handle a newcomer. Check the register before the policy, because a policy counts its admissions.
+        register.expire(now_s)
+        known = (register.holder(wanted.node), register.member(wanted.key))
+        if is_token_proof(request.proofs.join) and known[0] != known[1]:
+            raise Conflict(f"the node name {wanted.node!r} belongs to another key, or this key has another name")
         register.check(wanted.key, wanted.node, now_s)
         application = self._application(request, register, now_s)
         decision = self._by_token(request, tokens, now_s) or self._by_policy(application, wanted, now_s)
@@ -266,6 +312,11 @@ class EnrolmentDecider:
         vote = decision.vote and wanted.role in VOTERS
         register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
         return issued
+
+    def forget(self, request: Request) -> None:
+        """Allow a second decision on a request, because the first decision could not be stored."""
+        self._nonces.pop(request.wish.nonce, None)
+        release_puzzle(self._admission, request.proofs.solution)
 
     def _issue(self, request: Request, standing: RealmSnapshot, now_s: float, valid_s: int) -> IssuedCredentials:
         wanted = request.wish.wanted

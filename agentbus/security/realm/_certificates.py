@@ -6,6 +6,7 @@ import ipaddress
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from hashlib import sha256
 
 from .._enrolment_model import MissingPackage
 
@@ -19,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
     PrivateFormat,
+    PublicFormat,
     load_pem_private_key,
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -49,39 +51,53 @@ def authority(realm: str, now: datetime) -> tuple[str, str]:
 
 
 def server_certificate(
-    ca: str, ca_key: str, hosts: Sequence[str], now: datetime, *, routes: bool = True
+    ca: str,
+    ca_key: str,
+    hosts: Sequence[str],
+    now: datetime,
+    *,
+    routes: bool = True,
+    days: int = SERVER_DAYS,
+    key: str = "",
 ) -> tuple[str, str]:
     """Issue a server certificate for these hosts, and return it with its secret key in PEM format.
 
-    With `routes`, the certificate also admits its holder to the realm's cluster. Raises `ConfigurationError`.
+    With `routes`, the certificate also admits its holder to the realm's cluster. `key` is an existing secret key to
+    use instead of a new key. Raises `ConfigurationError`.
     """
     try:
         issuer = x509.load_pem_x509_certificate(ca.encode())
         signing = load_pem_private_key(ca_key.encode(), None)
+        own = load_pem_private_key(key.encode(), None) if key else ec.generate_private_key(ec.SECP256R1())
     except (ValueError, TypeError):
         raise ConfigurationError(
             "the realm's authority can't be read. It needs a certificate and a key in PEM format."
         ) from None
-    if not isinstance(signing, ec.EllipticCurvePrivateKey):
+    if not isinstance(signing, ec.EllipticCurvePrivateKey) or not isinstance(own, ec.EllipticCurvePrivateKey):
         raise ConfigurationError(
             "the realm's authority does not have an elliptic-curve key, as agentbus realm init creates it"
         )
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, *([ExtendedKeyUsageOID.CLIENT_AUTH] if routes else [])]
-    key = ec.generate_private_key(ec.SECP256R1())
     certificate = (
-        _dated(x509.CertificateBuilder(), now, SERVER_DAYS)
+        _dated(x509.CertificateBuilder(), now, days)
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, hosts[0][:64])]))
         .issuer_name(issuer.subject)
-        .public_key(key.public_key())
+        .public_key(own.public_key())
         .add_extension(x509.SubjectAlternativeName([_name(host) for host in hosts]), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signing.public_key()), critical=False)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(own.public_key()), critical=False)
         .sign(signing, SHA256())
     )
-    return certificate.public_bytes(Encoding.PEM).decode(), _secret(key)
+    return certificate.public_bytes(Encoding.PEM).decode(), _secret(own)
+
+
+def key_pin(certificate: str) -> str:
+    """Return the hash of a certificate's key, as nats-server's ``pinned_certs`` lists it."""
+    key = _read(certificate).public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return sha256(key).hexdigest()
 
 
 def end_of(certificate: str) -> datetime:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -15,11 +16,12 @@ from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._admission_config import AdmissionConfig, write_demands
 from ._certificates import authority, server_certificate
-from ._identity_issuer import LONGEST_S, Wanted
-from ._operator_folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
+from ._identity_issuer import Wanted
+from ._machine_files import MACHINE_ROLES, machine_names
+from ._operator_folder import ENROLLER, JOIN_KEY, OWN_VALID_S, RealmFolder, signing_key
 from ._permissions import ROLES, Layout
 from ._server_config import ServerLimits
-from ._server_folders import hosts_of_servers
+from ._server_folders import hosts_of_servers, listen_addresses
 from ._state_file import REALM, RealmState
 
 _README = """The keys of this realm's operator, of its accounts and of its certificate authority.
@@ -39,10 +41,11 @@ def create(
     port: int = 4222,
     ports: Sequence[int] = (),
     servers: int = 1,
-    listen: str = "127.0.0.1",
+    listen: str = "",
     limits: ServerLimits | None = None,
     log: str = "",
     admission: AdmissionConfig | None = None,
+    machines: bool = False,
 ) -> RealmFolder:
     """Create a realm in a folder.
 
@@ -58,12 +61,15 @@ def create(
         port: The first server's port. Further servers on the same host use the following ports.
         ports: A port for each server, instead of `port`.
         servers: The number of servers. Two or more form a cluster.
-        listen: The address that servers listen on.
+        listen: The address that servers listen on. The default is 0.0.0.0 for several hosts, and otherwise 127.0.0.1.
         limits: The limits of each server.
         log: The path of each server's log file, relative to that server's folder. If the path is empty, the servers log
             to standard error.
         admission: The conditions that a new node must meet to join the realm. By default, the node must know the
             realm's *join key*, a shared secret that this function generates.
+        machines: Whether to write a *machine file* for each server, which ``agentbus server FILE`` runs. The realm's
+            enrollers then share their register on the servers, so several enrollers can run at once. A cluster then
+            also flushes each write to disk before it acknowledges the write.
 
     Raises:
         ConfigurationError: There is a realm already, or a value is not valid.
@@ -82,8 +88,7 @@ def create(
         KeyPair.load(folder / "offline" / f"{name}.nk", kind)
         for name, kind in (("operator", Kind.OPERATOR), ("account", Kind.ACCOUNT), ("system", Kind.ACCOUNT))
     )
-    shared = len(hosts) == 1
-    numbers = [*ports] or [port + number if shared else port for number in range(servers)]
+    numbers = [*ports] or [port + each[:number].count(host) for number, host in enumerate(each)]
     routes = [number + 2000 for number in numbers] if not ports else [*ports[servers:]] or [p + 2000 for p in ports]
     public = RealmFile(
         realm=layout.realm,
@@ -100,16 +105,19 @@ def create(
         where.mkdir(mode=0o700, exist_ok=True)
         text = server_files.server(
             name=f"{layout.realm}-{number + 1}",
-            host=listen,
+            host=listen_addresses(each, listen)[number],
             port=numbers[number],
             limits=limits,
             cluster=layout.realm if servers > 1 else "",
             cluster_port=routes[number],
             routes=[join_address(host, at) for host, at in zip(each, routes, strict=False)],
             log=log,
+            sync=machines and servers > 1,
         )
         write_secret(where / "server.conf", text)
     state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
+    if machines:
+        state = replace(state, machines=machine_names(public.urls), machine_roles=MACHINE_ROLES)
     write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")
     write_demands(folder / "enroller", admission or AdmissionConfig())
     made = RealmFolder(folder)
@@ -143,4 +151,4 @@ def _identities(realm: RealmFolder, now_s: int) -> None:
     for role, path, names in (("joiner", realm.joiner, ()), ("enroller", realm.enroller / ENROLLER, ("enroller",))):
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=role, role=role, names=names)
-        realm.enroll(pair, wanted, now_s, min(JOINER_S, LONGEST_S)).save(path)
+        realm.enroll(pair, wanted, now_s, OWN_VALID_S[role]).save(path)

@@ -1,6 +1,6 @@
 """Issue the JWT and the enrolment for an admitted key. This module reads no clock and does no I/O.
 
-Nothing is valid for longer than `LONGEST_S`, and only the role's key can sign. The JWT (for the broker) and the
+Only a joiner is valid for longer than `LONGEST_S`, and only the role's keys can sign. The JWT (for the broker) and the
 enrolment (for other nodes) have the same key, node, role and expiry. Re-entry credentials do not use the node's name,
 because it may belong to another key by the time they are used.
 """
@@ -22,6 +22,8 @@ VALID_S = 3600
 """The default validity in seconds."""
 LONGEST_S = 400 * 86400
 """The longest validity in seconds."""
+JOINER_S = 3650 * 86400
+"""The validity of a joiner in seconds. A joiner can only ask for an enrolment, and its copies cannot be renewed."""
 REENTRY_S = 7 * 86400
 """Seconds after the end of its enrolment in which a node can still renew it."""
 REENTERING = ("agent", "observer")
@@ -86,12 +88,15 @@ class IssuedCredentials:
 
 
 def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s: int = VALID_S) -> IssuedCredentials:
-    """Issue credentials. Raises `ConfigurationError` if `issuer` is not the role's current key, or for a bad
-    validity."""
-    if realm.roles.get(wanted.role, ("",))[0] != issuer.public:
+    """Issue credentials. Raises `ConfigurationError` if `issuer` is not a key of the role, or for a bad validity.
+
+    The role's previous key is accepted, because a machine holds only that key until its file is replaced.
+    """
+    if issuer.public not in realm.roles.get(wanted.role, ()):
         raise ConfigurationError(f"{issuer.public} is not the key that issues role {wanted.role!r} in {realm.realm!r}")
-    if not 0 < valid_s <= LONGEST_S:
-        raise ConfigurationError(f"a validity of {valid_s} s is out of range. Use more than 0 and at most {LONGEST_S}.")
+    longest_s = JOINER_S if wanted.role == "joiner" else LONGEST_S
+    if not 0 < valid_s <= longest_s:
+        raise ConfigurationError(f"a validity of {valid_s} s is out of range. Use more than 0 and at most {longest_s}.")
     end = now_s + valid_s
     tags = (*(f"agent:{name}" for name in wanted.names), *(f"job:{job}" for job in wanted.jobs))
     user = public_nkey(wanted.key, Kind.USER)

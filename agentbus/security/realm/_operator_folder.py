@@ -8,6 +8,7 @@
     enroller/             the enroller's files: a signing key for each role, the join key, admission rules, registry
     sites/                a folder for the server of each site (see `_site_folders`)
     joiner.id             an identity that may only ask for an enrolment
+    HOST.server           the file with which a machine runs a server and an enroller (see `_machine_files`)
 
 Secrets are files of mode 0600 in folders of mode 0700, and no server configuration holds a key. Only the operator's
 commands need ``offline/``. Each change derives ``accounts.conf`` and ``account.jwt`` again from ``realm.json`` and the
@@ -17,6 +18,7 @@ offline keys.
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -42,15 +44,20 @@ from ._account_jwts import (
     users_account_jwt,
 )
 from ._certificates import hosts_of
-from ._identity_issuer import Wanted, issue_with_reentry
+from ._identity_issuer import JOINER_S, Wanted, issue_with_reentry
+from ._join_token import granting_key
 from ._jwt import revocations, signing_keys
+from ._machine_files import PREVIOUS_KEY, machine_names, write_machine_files
 from ._permissions import Layout
+from ._record_files import write_records
+from ._register_records import RealmRecord
 from ._registry_file import locked, open_books
 from ._server_folders import ServerFolders, host_of, hosts_of_servers, uplink_addresses
 from ._state_file import REALM, RealmState, read_state
 
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
-JOINER_S = 365 * 86400
+OWN_VALID_S = {"enroller": 365 * 86400, "joiner": JOINER_S}
+"""The validity of the realm's own identities in seconds, by role."""
 FORMER_S = 31 * 86400
 """Seconds for which a replaced signing key is remembered: longer than a durable frame is valid."""
 MAX_FORMER = 64
@@ -124,9 +131,13 @@ class RealmFolder:
         """Store a new state and the files derived from it, and return the new JWT of the users' account."""
         now_s = max(now_s, state.public.issued_s)  # Members reject an account that is older than the one they know.
         public = replace(state.public, issued_s=now_s)
-        self.state = state = replace(state, public=public)
+        machines = machine_names(public.urls) if state.machines else ()
+        for name in {*self.state.machines} - {*machines}:
+            (self.folder / name).unlink(missing_ok=True)
+        self.state = state = replace(state, public=public, machines=machines)
         jwt = self.account_jwt(now_s)
-        text = self.accounts(jwt, now_s, full=state.servers > 1)
+        # A single server must not forget revocations either when it restarts with an old machine file.
+        text = self.accounts(jwt, now_s, full=state.servers > 1 or bool(machines))
         told = json.dumps(state.as_json(), indent=1) + "\n"
         write_secret(self._servers.path / server_files.ACCOUNTS, text)
         for site in state.sites:  # A copy of the site's folder that is made later starts with these revocations.
@@ -139,6 +150,7 @@ class RealmFolder:
             # A running node adopts the changed file.
             if replace(held.realm, issued_s=0) != replace(public, issued_s=0):
                 replace(held, realm=public).save(path)
+        write_for_machines(self.folder)
         return jwt
 
     def streams_jwt(self, now_s: int, *, servers: int = 0, connections: int = 0) -> str:
@@ -223,9 +235,9 @@ class RealmFolder:
         """Give a role a new signing key, and return the new JWT of the users' account.
 
         The identity files of the enroller and the joiner, which are stored in this folder, are updated to list the new
-        key. If the enroller or the joiner has the role `role`, it also gets a new enrolment, which is valid for a year.
-        By default, the old key signs that enrolment, because members already know the old key. With ``keep=False``, the
-        old key is revoked, so the new key signs the enrolment.
+        key. If the enroller or the joiner has the role `role`, it also gets a new enrolment. By default, the old key
+        signs that enrolment, because members already know the old key. With ``keep=False``, the old key is revoked, so
+        the new key signs the enrolment.
 
         Args:
             keep: Whether identities that the old key has issued stay valid until they expire. If False, they are
@@ -242,6 +254,8 @@ class RealmFolder:
         # The keys differ if an earlier rotation was killed halfway.
         if keep and self.signing(role).public == public.roles[role][0]:
             self._enroll_own(role, now_s)
+            if role == "enroller":  # The machines' enrollers keep signing with the key that all members know.
+                write_secret(self.enroller / PREVIOUS_KEY, self.signing(role).reveal_seed() + "\n")
         fresh = KeyPair.create(Kind.ACCOUNT)
         keys = (fresh.public, *(public.roles[role][:1] if keep else ()))
         # The old keys count until the end of the current second.
@@ -269,7 +283,7 @@ class RealmFolder:
             if held.enrolled.role == role:
                 pair = held.pair if held.pair.public not in self.state.revoked else KeyPair.create()
                 wanted = Wanted(key=pair.key, node=held.enrolled.node, role=role, names=held.enrolled.names)
-                self.enroll(pair, wanted, now_s, JOINER_S).save(path)
+                self.enroll(pair, wanted, now_s, OWN_VALID_S[role]).save(path)
 
     @property
     def certificate(self) -> str:
@@ -280,7 +294,7 @@ class RealmFolder:
         """Issue a new TLS key and certificate for the servers, and return the certificate's expiry time.
 
         The certificate authority stays the same. Running servers use the new certificate after they have reloaded their
-        configuration.
+        configuration. The identities ``enroller.id`` and ``joiner.id`` are renewed too, even if they have expired.
 
         Args:
             now_s: Seconds since 1970.
@@ -291,7 +305,10 @@ class RealmFolder:
         ca_key = self.ca_key()
         if hosts:
             self._move(hosts, now_s)
-        return self._servers.renew_certificate(self.public.ca, ca_key, hosts, now_s)
+        until = self._servers.renew_certificate(self.public.ca, ca_key, hosts, now_s)
+        for role in OWN_VALID_S:
+            self._enroll_own(role, now_s)
+        return until
 
     def ca_key(self) -> str:
         """Read the secret key of the certificate authority. Raises `ConfigurationError`."""
@@ -316,7 +333,8 @@ class RealmFolder:
         Args:
             servers: The number of servers.
             hosts: Their names or addresses, one for each or one for all. The default is the first server's host.
-            listen: The address to listen on. The default is the first server's address.
+            listen: The address to listen on. The default is 0.0.0.0 for several hosts, and otherwise the first server's
+                address.
         """
         first = self.public.urls[0]
         each = hosts_of_servers(hosts or [host_of(first)], servers)
@@ -365,6 +383,7 @@ class RealmFolder:
                 if each.node == member.node:  # The sponsor's quota follows the node to its new key.
                     books.follow(each.key, member.key)
             books.members = (*others, member)
+        write_for_machines(self.folder)
         return Credentials(
             pair=pair,
             jwt=issued.jwt,
@@ -390,6 +409,31 @@ class RealmFolder:
         """
         with open_books(self.enroller) as books:
             books.tokens = {**books.tokens, key: token}
+        write_for_machines(self.folder)
+
+
+def write_for_machines(folder: Path) -> None:
+    """Derive the operator's records and the machine files from a realm's folder, if the realm has machine files."""
+    enroller = folder / "enroller"
+    if not read_state(folder).machines:
+        return
+    with open_books(enroller) as register:  # The lock keeps a slow command from overwriting newer files.
+        state = read_state(folder)
+        jwt = read_secret(enroller / ACCOUNT_JWT, "run agentbus realm push").strip()
+        record = RealmRecord(state=state, account_jwt=jwt, granter=granting_key(join_key(enroller)).key)
+        write_records(enroller, record, register, signing_key(enroller, "operator"))
+        write_machine_files(folder, state)
+
+
+def replace_join_key(folder: Path) -> None:
+    """Give a realm a new join key, which invalidates its join tokens. Raises `ConfigurationError`."""
+    write_secret(folder / "enroller" / JOIN_KEY, secrets.token_urlsafe(32) + "\n")
+    write_for_machines(folder)
+
+
+def join_key(enroller: Path) -> str:
+    """Read the realm's join key. Raises `ConfigurationError`."""
+    return read_secret(enroller / JOIN_KEY, "create one with agentbus realm init").strip()
 
 
 def signing_key(enroller: Path, role: str) -> KeyPair:

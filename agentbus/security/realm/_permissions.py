@@ -249,7 +249,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *_streams(every, _READ, _CONSUME, _MAKE, _RULE),
                 *_settled(every),
                 f"{realm}.register.operator.>",
-                *_streams([register], _READ[1:], _MAKE[:1]),
+                *_streams([register], _READ[1:]),
                 *_ADMINISTER,
             ),
             subscribe=(inbox, *present, *heard, *asked, f"{realm}.log.>", f"{realm}.dead.>"),

@@ -3,6 +3,9 @@
 The file is replaced atomically and by one process at a time, so a killed process never leaves a partial change. Only
 the public key of a token is stored, so a reader of the file cannot use the token. An unreadable file is an error,
 because treating it as empty would make every name available.
+
+In a realm with machine files, the enrollers share a register on the servers instead (see `_register_records`). The file
+then holds only the operator's enrolments by hand and one-time tokens.
 """
 
 from __future__ import annotations
@@ -71,10 +74,10 @@ def open_books(enroller: Path) -> Generator[RegistryFile]:
     """
     with locked(enroller / LOCK, str(enroller / BOOKS), LOCK_S):
         books = read_books(enroller)
-        before, members = _told(books), books.members
+        before, members = registry_as_json(books), books.members
         yield books
         books.former = _former(books, members, time.time())
-        if (told := _told(books)) != before:
+        if (told := registry_as_json(books)) != before:
             write_secret(enroller / BOOKS, json.dumps(told) + "\n")
 
 
@@ -90,14 +93,15 @@ def read_books(enroller: Path) -> RegistryFile:
     if not path.exists():
         return RegistryFile()
     try:
-        return _read(json.loads(read_secret(path, "create one with agentbus identity enroll --realm-dir")))
+        return registry_of_json(json.loads(read_secret(path, "create one with agentbus identity enroll --realm-dir")))
     except (ValueError, KeyError, TypeError, AttributeError):
         raise ConfigurationError(
             f"{path} is damaged. Restore it from a backup, because it holds the names of all members."
         ) from None
 
 
-def _told(books: RegistryFile) -> dict[str, Any]:
+def registry_as_json(books: RegistryFile) -> dict[str, Any]:
+    """Convert to a value that can be written as JSON."""
     return {
         "members": [*map(_told_member, books.members)],
         "former": [*map(_told_member, books.former)],
@@ -146,7 +150,8 @@ def _read_member(told: Mapping[str, Any]) -> Member:
     )
 
 
-def _read(told: Mapping[str, Any]) -> RegistryFile:
+def registry_of_json(told: Mapping[str, Any]) -> RegistryFile:
+    """Convert the result of `registry_as_json` back."""
     return RegistryFile(
         members=tuple(map(_read_member, told["members"])),
         former=tuple(map(_read_member, told.get("former", ()))),

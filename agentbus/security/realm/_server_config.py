@@ -21,6 +21,9 @@ _PINGS = {"ping_interval": "2s", "ping_max": 2}
 default of half a minute, so that its clients can be reached on other servers."""
 _CLIENT_PINGS = {"ping_interval": "5s", "ping_max": 2}
 """A silent client is dropped after about 15 s instead of several minutes. Until then, it still gets requests."""
+_SYNC = {"sync_interval": "always"}
+"""A server that loses its power must not forget writes that it has acknowledged to the other servers."""
+_MACHINE_TLS = {"cert_file": "machine/machine.pem", "key_file": "machine/machine.key", "ca_file": "machine/ca.pem"}
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 _SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")
 MAX_SERVERS = 9
@@ -57,7 +60,8 @@ def accounts(
     Args:
         jwts: The accounts' JWTs, by public key.
         full: Whether servers store pushed JWTs in a folder (a cluster), or hold them in memory only.
-        sites: Whether the realm has sites. Their servers compare the stored JWTs with the hub's JWTs every 2 s.
+        sites: Whether the realm has sites or machine files. Their servers can start with old JWTs, and would accept
+            revoked keys. They therefore compare their JWTs with those of the other servers every 2 s.
     """
     stored = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "2s" if sites else "1m"}
     resolver: object = stored if full or sites else "MEMORY"
@@ -81,6 +85,7 @@ def server(
     cluster_port: int = 0,
     routes: Sequence[str] = (),
     log: str = "",
+    sync: bool = False,
 ) -> str:
     """Return the text of one server's configuration. Paths are relative to the folder in which the server starts.
 
@@ -89,6 +94,7 @@ def server(
         cluster_port: The port for connections from the other servers.
         routes: The other servers, ``HOST:PORT``.
         log: Its log file; empty for standard error.
+        sync: Whether each write is flushed to disk before it is acknowledged.
     """
     tls: dict[str, Any] = {
         **_CERTIFICATE,
@@ -105,6 +111,7 @@ def server(
             "store_dir": "./jetstream",
             "max_memory_store": limits.memory_bytes,
             "max_file_store": limits.disk_bytes,
+            **(_SYNC if sync else {}),
         },
         "max_connections": limits.connections,
         "max_payload": limits.payload,
@@ -184,10 +191,50 @@ def in_cluster(text: str, *, name: str, port: int, cluster: str, routes: Sequenc
         "host": host,
         "port": port,
         "cluster": _cluster(cluster, host, port + 2000, tls, routes),
+        "jetstream": {**_SYNC, **settings["jetstream"]},
     }
     if leaves := settings.get("leafnodes"):
         more["leafnodes"] = {**leaves, "port": leaves["port"] + port - settings["port"]}
     return _replaced(text, more)
+
+
+def with_client_pings(text: str) -> str:
+    """Add the pings that drop a silent client, unless the configuration has its own. Raises `ValueError`."""
+    return text if "ping_interval" in _settings(text) else _replaced(text, _CLIENT_PINGS)
+
+
+def for_machine(text: str, address: str, pins: Sequence[str]) -> str:
+    """Derive the configuration in a machine file, which is unpacked into the subfolder ``machine`` of the data folder.
+
+    Raises `ValueError` or `KeyError` if the configuration was rewritten in another syntax.
+
+    Args:
+        text: The server's configuration.
+        address: The ``HOST:PORT`` at which clients reach the server.
+        pins: The hashes of the keys that the cluster's servers may have.
+    """
+    settings = _settings(text)
+    # A server would advertise its IP addresses, which its certificate does not name.
+    changed: dict[str, Any] = {"tls": {**settings["tls"], **_MACHINE_TLS}, "client_advertise": address}
+    for name in ("cluster", "leafnodes", "websocket"):
+        if "tls" in settings.get(name, ()):
+            changed[name] = {**settings[name], "tls": {**settings[name]["tls"], **_MACHINE_TLS}}
+    if cluster := changed.get("cluster"):
+        cluster["tls"]["pinned_certs"] = list(pins)
+        cluster["advertise"] = f"{address.rpartition(':')[0]}:{cluster['port']}"
+    return _replaced(text, changed).replace(f"include '../{ACCOUNTS}'", f"include '{ACCOUNTS}'")
+
+
+def needs_restart(old: str, new: str) -> bool:
+    """Return whether two configurations differ in settings that a running nats-server cannot reload."""
+
+    def fixed(text: str) -> list[object]:
+        settings = _settings(text)
+        cluster = {name: settings.get("cluster", {}).get(name) for name in ("name", "host", "port")}
+        names = ("server_name", "host", "port", "jetstream", "leafnodes", "websocket", "max_subscriptions", "http")
+        return [cluster, *map(settings.get, names)]
+
+    return fixed(old) != fixed(new)
 
 
 def as_hub(text: str, host: str, port: int) -> str:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
+from ipaddress import ip_address
 from pathlib import Path
 
 from ...errors import ConfigurationError
@@ -51,11 +53,13 @@ class ServerFolders:
         port = _port(url)
         ports = [port + number if host == hosts[0] else port for number, host in enumerate(hosts)]
         text = self.config(1)
+        first = server_files.listens(text)[0]
+        addresses = listen_addresses(hosts, listen, first)
         routes = [join_address(host, at + 2000) for host, at in zip(hosts, ports, strict=True)]
         for number, at in enumerate(ports, 1):
             self.server(number).mkdir(mode=0o700, exist_ok=True)
             member = server_files.in_cluster(
-                text, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=listen
+                text, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=addresses[number - 1]
             )
             write_secret(self.server(number) / "server.conf", member)
         return tuple(f"tls://{join_address(host, at)}" for host, at in zip(hosts, ports, strict=True))
@@ -72,6 +76,22 @@ def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:
     for host in hosts:
         check_host(host)
     return [*hosts] * servers if len(hosts) == 1 else [*hosts]
+
+
+def listen_addresses(hosts: Sequence[str], given: str, default: str = "127.0.0.1") -> list[str]:
+    """Return the address on which each server listens. Servers on different hosts must be able to reach one another."""
+    if given or len({*hosts}) == 1:
+        return [given or default] * len(hosts)
+    if all(map(is_loopback, hosts)):
+        return [*hosts]
+    return ["::" if any(":" in host for host in hosts) else "0.0.0.0"] * len(hosts)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host can be reached only from the same machine."""
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host == "localhost"
 
 
 def uplink_addresses(uplink: str, urls: Sequence[str]) -> list[tuple[str, int]]:

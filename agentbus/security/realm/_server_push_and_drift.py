@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...messaging._realm_event_history import history_spec
-from ...transports._interface import Headers
+from ...transports._interface import NO_RESPONDERS, Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, trusting
 from .._nkeys import KeyPair, Kind
@@ -27,6 +27,7 @@ from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
 from ._identity_issuer import Wanted, issue
 from ._jwt import decode, revocations
+from ._machine_files import CERTIFICATE
 from ._operator_folder import RealmFolder
 
 OPERATOR_NODE = "operator"
@@ -232,6 +233,21 @@ async def ask(
     return answers
 
 
+async def has_responders(transport: NatsTransport, subject: str) -> bool:
+    """Return whether anybody subscribes to a subject. The subscriber gets an empty message."""
+    statuses: list[str] = []
+    reply = f"{transport.inbox}.{secrets.token_hex(4)}"
+    listening = transport.subscribe(
+        reply, lambda _s, _b, _r, headers: statuses.append((headers or {}).get("Status", ""))
+    )
+    try:
+        transport.send(subject, b"", reply)
+        await transport.flush()  # The server reports a lack of subscribers before it answers the flush.
+    finally:
+        listening.unsubscribe()
+    return NO_RESPONDERS["Status"] not in statuses
+
+
 class Drift(NamedTuple):
     """A difference between a running server and the realm's folder. An empty remedy means that a push removes it."""
 
@@ -291,8 +307,14 @@ def _settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any])
     path = realm.server(int(number)) / "server.conf"
     changed = server_files.differing_limits(read_secret(path, "create one with agentbus realm init"), running)
     until = running.get("tls_cert_not_after")
-    if until and datetime.fromisoformat(until) != end_of(realm.certificate):
+    certificates = [realm.certificate]
+    if realm.state.machines:
+        certificates.append(read_secret(path.with_name(CERTIFICATE), "run agentbus realm push"))
+    if until and datetime.fromisoformat(until) not in map(end_of, certificates):
         changed.append("certificate")
     if changed:
         problem = f"Server {server} runs with settings that differ from its files: {', '.join(changed)}."
-        yield Drift("server", problem, f"Restart it with the present files of {realm.folder / 'servers'}.")
+        remedy = f"Restart it with the present files of {realm.folder / 'servers'}."
+        if realm.state.machines:
+            remedy = f"Run agentbus realm push, and copy {realm.state.machines[int(number) - 1]} to its machine again."
+        yield Drift("server", problem, remedy)

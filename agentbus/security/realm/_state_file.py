@@ -55,6 +55,8 @@ class RealmState:
         uplinks: The addresses at which sites reach the servers. It is empty unless the realm is a hub.
         sites: The sites, by name.
         former_sites: The revoked keys of removed sites.
+        machines: The name of each server's machine file. If there are machine files, the enrollers share a register.
+        machine_roles: The roles whose signing keys the machine files hold.
     """
 
     public: RealmFile
@@ -66,6 +68,8 @@ class RealmState:
     uplinks: tuple[str, ...] = ()
     sites: Mapping[str, SiteRecord] = field(default_factory=dict[str, SiteRecord])
     former_sites: tuple[str, ...] = ()
+    machines: tuple[str, ...] = ()
+    machine_roles: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         """Convert to a value that can be written as JSON."""
@@ -85,6 +89,8 @@ class RealmState:
             "uplinks": list(self.uplinks),
             "sites": {name: asdict(site) for name, site in self.sites.items()},
             "former_sites": list(self.former_sites),
+            "machines": list(self.machines),
+            "machine_roles": list(self.machine_roles),
         }
 
     @classmethod
@@ -110,6 +116,8 @@ class RealmState:
                 uplinks=tuple(map(str, told.get("uplinks", ()))),
                 sites={str(name): SiteRecord.of_json(site) for name, site in told.get("sites", {}).items()},
                 former_sites=tuple(map(str, told.get("former_sites", ()))),
+                machines=tuple(map(str, told.get("machines", ()))),
+                machine_roles=tuple(map(str, told.get("machine_roles", ()))),
             )
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise ConfigurationError(f"not a realm: {type(error).__name__}: {error}") from None

@@ -84,7 +84,7 @@ async def test_a_bucket_is_there_as_soon_as_it_was_added_and_its_data_stays_when
         await changed(
             world, beside(layout, buckets={"plans": (">",)}, jobs=("mill", "press"), rooms={"plans": 1 << 20})
         )
-        await until(lambda: enroller._made == (world.realm.state.layout, 1, False, []), "its stream is made")
+        await until(lambda: enroller._streams.made == (world.realm.state.layout, 1, False, []), "its stream is made")
         assert await writes(world, "plans", "a")
         assert await writes(world, "shard-mill-leases", "a", jobs=("mill",))
         async with world.node("boss", role="operator") as boss:

@@ -139,7 +139,7 @@ async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_sa
 
             patched.setattr(VoterSetPublisher, "publish", not_reached)  # killed between its books and the stream
             async with world.enroller() as enroller:
-                await until(lambda: enroller._publisher.issues, "it would issue")
+                await until(lambda: enroller._storage.publisher.issues, "it would issue")
                 lost = await come(world, "lost", by_key(world))
         written = read_books(world.realm.enroller).signed
         stored = await node.transport.last(STREAM, SUBJECT)

@@ -47,7 +47,7 @@ async def test_an_enroller_knows_its_own_set_that_a_server_stored_late(
         finally:
             server.send_signal(signal.SIGCONT)
         await until(lambda: len(voters(member)) == 4, "all that came meanwhile")
-        assert enroller._publisher.issues
+        assert enroller._storage.publisher.issues
     assert member.electorate.forks == []
 
 
@@ -131,7 +131,7 @@ async def test_a_revoked_members_word_counts_for_nothing_at_once(
         world.realm.revoke(member.pair.public, int(time.time()))
         with pytest.raises(Refused, match="0 members have signed"):
             await come(world, "late", vouched(member))
-        assert not enroller._publisher.issues
+        assert not enroller._storage.publisher.issues
 
 
 async def test_another_join_key_counts_at_once(world: World) -> None:

@@ -1,7 +1,7 @@
 """Create and manage a secure realm, in which the broker checks the identity and permissions of every node.
 
-`agentbus realm init DIR` creates the keys, the certificates and the nats-server configuration. To start the first
-server, run `nats-server -c server.conf` in DIR/servers/1. `agentbus server --secure` does both steps at once.
+`agentbus realm init DIR` creates the keys and the certificates, writes one file for each machine, and prints a join
+token. Run `agentbus server HOST.server` on each machine. A node joins with `AGENTBUS_JOIN=TOKEN agentbus run ...`.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from ..._common_options import (
 )
 from ..._error_output import UsageError
 from ..._output import note
-from . import _change
+from . import _change, _join_token
 from ._init_options import add_founding, demands_of, files_of, layout_of
-from ._server_sync import pushed, take_over
+from ._server_sync import copy_machine_files, members_of, pushed, shared, take_over
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -47,9 +47,18 @@ def configure(parser: ArgumentParser) -> None:
                 execute=_change.execute,
             ),
             "push": Subcommand(
-                summary="send the realm's current settings to the servers", configure=_folder, execute=_push
+                summary="send the realm's current settings to the servers", configure=_push_words, execute=_push
             ),
-            "renew": Subcommand(summary="renew the servers' TLS certificate", configure=_renew_words, execute=_renew),
+            "renew": Subcommand(
+                summary="renew the servers' TLS certificate, enroller.id and joiner.id",
+                configure=_renew_words,
+                execute=_renew,
+            ),
+            "join-token": Subcommand(
+                summary="print a token with which any number of nodes can join, or replace all such tokens",
+                configure=_join_token.configure,
+                execute=_join_token.execute,
+            ),
             "rotate": Subcommand(summary="replace the signing key of a role", configure=_rotate_words, execute=_rotate),
             "token": Subcommand(
                 summary="create a one-time token that admits one node", configure=_token_words, execute=_token
@@ -67,6 +76,7 @@ def execute(arguments: Namespace) -> int:
         "renew": _renew,
         "rotate": _rotate,
         "token": _token,
+        "join-token": _join_token.execute,
     }[arguments.act]
     return run(arguments)
 
@@ -81,9 +91,8 @@ def _init_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--cluster",
         type=count,
-        default=1,
         metavar="N",
-        help="the number of servers; two or more servers form a cluster (default: 1)",
+        help="the number of servers; two or more servers form a cluster (default: one for each --host)",
     )
     parser.add_argument(
         "--host",
@@ -93,12 +102,17 @@ def _init_words(parser: ArgumentParser) -> None:
         "(default: 127.0.0.1)",
     )
     parser.add_argument("--port", type=port, default=4222, help="the first server's port (default: 4222)")
-    parser.add_argument("--listen", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
+    parser.add_argument(
+        "--listen",
+        default="",
+        help="the address to listen on (default: 0.0.0.0 for several hosts, otherwise 127.0.0.1)",
+    )
 
 
 def _init(arguments: Namespace) -> int:
 
     from agentbus.security.realm._creation import create
+    from agentbus.security.realm._server_folders import is_loopback
 
     realm = create(
         arguments.folder,
@@ -106,24 +120,35 @@ def _init(arguments: Namespace) -> int:
         now_s=int(time()),
         hosts=arguments.host or ["127.0.0.1"],
         port=arguments.port,
-        servers=arguments.cluster,
+        servers=arguments.cluster or len(arguments.host) or 1,
         listen=arguments.listen,
         admission=demands_of(arguments),
+        machines=True,
     )
-    tell(arguments, files_of(realm))
+    tell(arguments, {**files_of(realm), "join_token": _join_token.new_token(realm)})
+    if len({*arguments.host}) == 1 and not arguments.listen and not is_loopback(arguments.host[0]):
+        note(
+            "The server listens only on 127.0.0.1. For nodes on other machines, create the realm with --listen 0.0.0.0"
+        )
+    if realm.state.servers == 2:
+        note("warning: a cluster of two servers cannot store anything while one server is down. Use three servers.")
     return 0
 
 
 def _show(arguments: Namespace) -> int:
 
+    from agentbus.security._nkeys import public_nkey
     from agentbus.security.realm._admission_config import read_demands
     from agentbus.security.realm._certificates import end_of
     from agentbus.security.realm._operator_folder import RealmFolder
-    from agentbus.security.realm._registry_file import read_books
 
     realm = RealmFolder(arguments.folder)
     public, demands = realm.public, read_demands(realm.enroller)
-    members = [member for member in read_books(realm.enroller).members if member.until_s > time()]
+    members = [
+        member
+        for member in members_of(realm).members
+        if member.until_s > time() and public_nkey(member.key) not in realm.state.revoked
+    ]
     tell(
         arguments,
         {
@@ -148,20 +173,43 @@ def _show(arguments: Namespace) -> int:
     return 0
 
 
+def _push_words(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument(
+        "--machines",
+        action="store_true",
+        help="convert an older realm: write a file for each machine, and move the register of members to the servers. "
+        "Stop the realm's enroller first",
+    )
+
+
 def _push(arguments: Namespace) -> int:
 
+    from agentbus.security.realm._conversion_to_machines import convert
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import add_history
 
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     there = take_over(realm, now_s)
-    told = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False)
+    converts = arguments.machines and not realm.state.machines
+    if converts and not asyncio.run(convert(realm, now_s)):
+        note(
+            "warning: register.json was older than the realm's voter set. The missing members were taken from the "
+            "voter set, and all one-time tokens were dropped, because they may have been used."
+        )
+    told = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=not converts)
     try:
         asyncio.run(add_history(realm, now_s))
     except AgentBusError as error:  # the permissions are pushed, and agents work without a history
         note(f"the history stream was not added: {error}")
-    tell(arguments, {"told": told})
+    machines = {"machines": files_of(realm)["machines"]} if arguments.machines else {}
+    tell(arguments, {"told": told, **machines})
+    if converts:
+        note(
+            "On one machine after the other, stop nats-server and run: agentbus server HOST.server --data FOLDER. "
+            "FOLDER is the folder in which that nats-server ran, and which contains jetstream/."
+        )
     return 0
 
 
@@ -182,6 +230,7 @@ def _renew_words(parser: ArgumentParser) -> None:
 
 def _renew(arguments: Namespace) -> int:
 
+    from agentbus.security.realm._certificates import end_of
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import reload
     from agentbus.security.realm._site_folders import renew_site_certificates
@@ -190,11 +239,20 @@ def _renew(arguments: Namespace) -> int:
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     before = RealmFolder(arguments.folder)  # Running servers are still reached with the old settings.
+    expired = end_of(realm.certificate).timestamp() <= now_s and not realm.state.machines
     until = realm.renew(now_s, arguments.host)
     renew_site_certificates(realm, now_s)
     if realm.state.sites:
         note(f"Copy the new tls/ folders in {realm.folder / 'sites'} to the sites, and restart their servers.")
-    told = [] if arguments.no_push else asyncio.run(reload(before, now_s))
+    if expired:  # No client can connect, so the servers cannot be asked to reload.
+        note("The old certificate has expired. Restart the servers, or send SIGHUP to them.")
+    told = [] if arguments.no_push or expired else asyncio.run(reload(before, now_s))
+    if told:
+        shared(realm, "The enrollers have not received the change")
+    if arguments.host:
+        copy_machine_files(realm)
+    elif not realm.state.machines:
+        note(f"If the enroller runs from a copy of {realm.enroller}, copy the new enroller.id there.")
     moved = {"urls": list(realm.public.urls)} if arguments.host else {}
     tell(arguments, {"certificate_until": until.isoformat(), **moved, "told": told})
     return 0
@@ -228,6 +286,11 @@ def _rotate(arguments: Namespace) -> int:
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
     told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
     tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": told})
+    if arguments.role in realm.state.machine_roles:
+        copy_machine_files(realm)
+    if arguments.role in ("joiner", "enroller") and realm.state.machines:
+        when = "now" if arguments.cut else "before you rotate this role again"
+        note(f"Give the nodes a new join token {when}, from: agentbus realm join-token DIR")
     return 0
 
 
@@ -280,5 +343,6 @@ def _token(arguments: Namespace) -> int:
         jobs=tuple(arguments.job),
         until_s=time() + arguments.valid,
     )
+    shared(realm, "The enrollers do not know the token yet")
     tell(arguments, {"token": str(arguments.file), "node": token.node, "role": token.role, "agents": list(token.names)})
     return 0

@@ -65,7 +65,10 @@ def configure(parser: ArgumentParser) -> None:
         "once per server",
     )
     parser.add_argument(
-        "--listen", default="", help="with --cluster: the address to listen on (default: the first server's address)"
+        "--listen",
+        default="",
+        help="with --cluster: the address to listen on (default: 0.0.0.0 for several hosts, otherwise the first "
+        "server's address)",
     )
     parser.add_argument(
         "--no-push",
@@ -160,6 +163,10 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
     streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
     servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
     tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})
+    if realm.state.machines:
+        note(f"Copy each server's folder and its file ({', '.join(realm.state.machines)}) to the server's machine.")
+        note("Then run on each machine: agentbus server FILE --data FOLDER")
+        return
     note(
         "Start each server in its folder with nats-server -c server.conf. Then restart the enroller with the "
         "new enroller/ folder."

@@ -146,6 +146,7 @@ def files_of(realm: RealmFolder) -> dict[str, Any]:
     return {
         "realm": realm.public.realm,
         "urls": list(realm.public.urls),
+        **({"machines": [str(realm.folder / name) for name in realm.state.machines]} if realm.state.machines else {}),
         "servers": [str(realm.server(number + 1)) for number in range(realm.state.servers)],
         "enroller": str(realm.enroller),
         "joiner": str(realm.joiner),

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from time import time
 from typing import TYPE_CHECKING
 
-from agentbus.errors import NotConnected
+from agentbus.errors import ConnectionFailed, NotConnected
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
 
@@ -13,6 +14,10 @@ from ..._output import note
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._registry_file import RegistryFile
+
+CONNECT_S = 1.0
+"""Seconds to wait for a server in a command that also works before the servers have started."""
 
 
 def take_over(realm: RealmFolder, now_s: int) -> bool:
@@ -28,13 +33,16 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
     return True
 
 
-def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, saved: bool = True) -> list[str]:
+def pushed(
+    realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, saved: bool = True, share: bool = True
+) -> list[str]:
     """Push the account to the servers, and return their names. Report unreachable servers on standard error.
 
     Args:
         there: whether a server was reachable just before. If not, only a short attempt is made.
         saved: whether the change takes effect at the next server start, so that an unreachable server is not an error.
             ``realm push`` passes False, which also pushes the account of the streams.
+        share: whether to send the operator's records to the enrollers too.
     """
 
     from agentbus.security.realm._server_push_and_drift import push, untold
@@ -47,14 +55,58 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
         if not saved:
             raise
         note(f"no server was updated: {error}")
-        note(
-            "The change is saved, and takes effect when the servers next start. For servers with another "
-            f"folder, run: {command}"
-        )
+        if realm.state.machines:
+            note(f"The change is saved in the folder and its machine files. When the servers are back, run: {command}")
+        else:
+            note(
+                "The change is saved, and takes effect when the servers next start. For servers with another "
+                f"folder, run: {command}"
+            )
         return []
     if missed := untold(realm, told):
         note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
+    if share:
+        shared(realm, "The enrollers have not received the change", timeout_s=5.0)
     return told
+
+
+def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S) -> bool:
+    """Send the operator's records to the enrollers. If that fails, report the consequence, and return False."""
+    from agentbus.security.realm._operator_records import share
+
+    configure_logs("error")
+    try:
+        asyncio.run(share(realm, int(time()), timeout_s=timeout_s))
+    except ConnectionFailed as error:
+        command = shell_command("agentbus", "realm", "push", realm.folder)
+        note(f"warning: the register on the servers was not updated: {error}")
+        note(f"{consequence}. Copy the machine files again, or run this when the servers are up: {command}")
+        return False
+    return True
+
+
+def members_of(realm: RealmFolder, *, connect: bool = True) -> RegistryFile:
+    """Return the realm's register. If a shared register cannot be read, warn and return what the folder knows."""
+    from agentbus.security.realm._operator_records import local_register, read_register
+    from agentbus.security.realm._registry_file import read_books
+
+    if not realm.state.machines:
+        return read_books(realm.enroller)
+    configure_logs("error")
+    try:
+        if connect:
+            return asyncio.run(read_register(realm, int(time()), timeout_s=CONNECT_S))
+    except ConnectionFailed as error:
+        note(f"warning: the register on the servers cannot be read, so some nodes may be missing: {error}")
+    return local_register(realm)
+
+
+def copy_machine_files(realm: RealmFolder) -> None:
+    """Remind the operator to distribute the machine files, if the realm has any."""
+    if realm.state.machines:
+        note(
+            f"Copy these files from {realm.folder} to their machines, one at a time: {', '.join(realm.state.machines)}"
+        )
 
 
 def sites_waiting(realm: RealmFolder, revoked: list[str], now_s: int, *, pushed: bool) -> list[str]:

@@ -1,0 +1,71 @@
+"""``agentbus realm join-token``: print a join token, and optionally invalidate all earlier tokens."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from collections.abc import Sequence
+from pathlib import Path
+from time import time
+from typing import TYPE_CHECKING
+
+from agentbus._subjects import check_name
+
+from ..._common_options import add_heal_names, agent_names
+from ..._error_output import UsageError
+from ..._output import line, note, record
+from ._server_sync import shared
+
+if TYPE_CHECKING:
+    from agentbus.security.realm._operator_folder import RealmFolder
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
+    parser.add_argument(
+        "--agent",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="limit the token to this agent; repeatable (default: any agent)",
+    )
+    add_heal_names(parser)
+    parser.add_argument(
+        "--replace",
+        action="store_true",
+        help="invalidate the join key and all earlier join tokens; nodes that have already joined are not affected",
+    )
+
+
+def execute(arguments: Namespace) -> int:
+    from agentbus.security.realm._operator_folder import RealmFolder, replace_join_key
+
+    if arguments.heal and not arguments.agent:
+        raise UsageError("--heal goes with --agent. A token without --agent already allows all agents")
+    names = [check_name(name, "agent") for name in agent_names(arguments)]
+    realm, delivered = RealmFolder(arguments.folder), True
+    if arguments.replace:
+        replace_join_key(realm.folder)
+        delivered = shared(realm, "The earlier tokens still work")
+        if not realm.state.machines:
+            note(f"If the enroller runs from a copy of {realm.enroller}, copy the new join.key there.")
+    token = new_token(realm, names)
+    if arguments.json:
+        record({"join_token": token, "agents": names})
+    else:
+        line(token)
+    return 0 if delivered else 1
+
+
+def new_token(realm: RealmFolder, names: Sequence[str] = ()) -> str:
+    """Return the text of a new join token."""
+    from agentbus.security._credentials import Credentials
+    from agentbus.security._nkeys import KeyPair
+    from agentbus.security.realm._identity_issuer import JOINER_S, Wanted, issue
+    from agentbus.security.realm._join_token import JoinToken
+    from agentbus.security.realm._operator_folder import join_key
+
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node="joiner", role="joiner")
+    issued = issue(wanted, realm.signing("joiner"), realm.public, int(time()), JOINER_S)
+    joiner = Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm.public)
+    return JoinToken.create(joiner, join_key(realm.enroller), names).encode()

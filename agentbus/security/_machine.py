@@ -1,0 +1,96 @@
+"""Run one machine of a realm from its file: nats-server and an enroller. Both follow changes of the file."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+from ..errors import ConfigurationError
+from ..observability._loggers import get_logger
+from .enroller._folder_register import file_stamp
+from .enroller._machine_enroller import run_enroller
+from .realm._admission_config import DEMANDS
+from .realm._machine_files import MachineFile
+from .realm._machine_server import UNPACKED, MachineServer, default_data_folder, locked_data_folder, unpack
+from .realm._server_config import needs_restart
+
+POLL_S = 1.0
+"""Seconds between two checks whether the machine file has changed."""
+_READ_AT_START = (f"enroller/{DEMANDS}", "enroller/roles/enroller.nk", "machine.pem")
+"""The enroller reads its other files whenever it needs them."""
+
+
+class Machine:
+    """One machine. Raises `ConfigurationError` if its file cannot be used.
+
+    Args:
+        path: The machine file.
+        data: The data folder, or None for the default.
+        enroller: Whether to run an enroller.
+        valid_s: The validity of the identities that the enroller issues, in seconds.
+    """
+
+    def __init__(self, path: Path, data: Path | None, *, enroller: bool, valid_s: int) -> None:
+        self._stamp = file_stamp(path)
+        self.file = MachineFile.load(path)
+        self.data = (data or default_data_folder(path, self.file)).absolute()
+        self._path, self._has_enroller, self._valid_s = path, enroller, valid_s
+        self._server = MachineServer(self.data)
+        self._enrolling: asyncio.Task[None] | None = None
+        self._log = get_logger("agentbus.machine")
+
+    async def run(self, started: Callable[[int], None]) -> None:
+        """Run until cancelled. `started` gets nats-server's process id when the server first accepts connections.
+
+        Raises:
+            ConfigurationError: The data folder cannot be used.
+            ServerFailed: nats-server cannot start.
+        """
+        first: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        with locked_data_folder(self.data):
+            unpack(self.file, self.data, enroller=self._has_enroller)
+            serving = asyncio.create_task(self._server.run(lambda pid: None if first.done() else first.set_result(pid)))
+            try:
+                await asyncio.wait([first, serving], return_when=asyncio.FIRST_COMPLETED)
+                if first.done():
+                    self._start_enroller()
+                    started(first.result())
+                while not (await asyncio.wait([serving], timeout=POLL_S))[0]:
+                    await self._follow_file()
+                serving.result()
+            finally:
+                await _cancel(self._enrolling)
+                await _cancel(serving)
+
+    def _start_enroller(self) -> None:
+        if self._has_enroller:
+            folder = self.data / UNPACKED / "enroller"
+            self._enrolling = asyncio.create_task(run_enroller(folder, self.file.number, self._valid_s))
+
+    async def _follow_file(self) -> None:
+        """Apply a changed file. A file that cannot be used, for example during a copy, changes nothing."""
+        if (stamp := file_stamp(self._path)) == self._stamp:
+            return
+        self._stamp, old = stamp, self.file.files
+        try:
+            changed = MachineFile.load(self._path)
+            if changed == self.file:
+                return
+            unpack(changed, self.data, enroller=self._has_enroller)
+        except ConfigurationError as error:
+            self._log.warning("the changed machine file is not used", why=str(error))
+            return
+        self.file, new = changed, changed.files
+        if any(old.get(name) != text for name, text in new.items() if "/" not in name):
+            self._server.reload(restart=needs_restart(old["server.conf"], new["server.conf"]))
+        if any(old.get(name) != new.get(name) for name in _READ_AT_START):
+            await _cancel(self._enrolling)
+            self._start_enroller()
+        self._log.info("the changed machine file is in use", file=str(self._path))
+
+
+async def _cancel(task: asyncio.Task[None] | None) -> None:
+    if task is not None:
+        task.cancel()
+        await asyncio.wait([task])

@@ -1,0 +1,111 @@
+"""Give a node an identity by a join token, and keep that identity for the node's next start.
+
+The node keeps its key for as long as its identity file exists, so a revoked node stays revoked. It applies again at
+each start, because its agents may have changed, or the register may have been restored. If that fails, it continues
+with the stored identity, so that neither a replaced token nor an outage of the enrollers stops an enrolled node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+from .._backoff import backoff_s
+from .._file_operations import open_locked
+from ..errors import AgentBusError, ConfigurationError, Conflict
+from ..observability._loggers import get_logger
+from ..runtime._node import Node
+from ._credentials import Credentials, write_secret
+from ._enrolment_renewal import NewcomerEvidence, join
+from ._nkeys import KeyPair
+from ._node_credential_rotation import Identity
+from ._state_folder import identity_folder
+from .realm._identity_issuer import Wanted
+from .realm._join_token import JoinToken
+
+JOIN_S = 60.0
+"""Seconds for which a node without a usable identity waits for the servers and an enroller."""
+NAME_LENGTH = 52
+"""The longest requested name. It leaves room for two suffixes."""
+
+
+@contextmanager
+def claimed_file(token: JoinToken, node: str) -> Generator[Path]:
+    """Reserve an identity file, whose stem is the node's name. Further processes on the machine get numbered names."""
+    folder = identity_folder(token.joiner.realm)
+    for number in count(1):
+        name = node if number == 1 else f"{node[:NAME_LENGTH]}-{number}"
+        try:
+            descriptor = open_locked(folder / f"{name}.lock")
+        except OSError as error:
+            raise ConfigurationError(f"can't lock a file in {folder}: {error.strerror}. Set AGENTBUS_HOME.") from None
+        if descriptor is not None:
+            try:
+                yield folder / f"{name}.id"
+            finally:
+                os.close(descriptor)
+            return
+
+
+def stored_identity(path: Path) -> Credentials | None:
+    """Return the identity in a file, or None if the file holds only a key or does not exist."""
+    with suppress(ConfigurationError):
+        return Credentials.load(path)
+    return None
+
+
+async def enroll_by_token(token: JoinToken, path: Path, names: Sequence[str], url: str | None) -> None:
+    """Make sure that the file holds an identity that may host these agents.
+
+    Raises:
+        Refused: The token does not admit the node, or the node has been revoked.
+        NotConnected, NoResponders, Busy: No enroller has answered within `JOIN_S`.
+    """
+    pair, held = _stored_key(path), stored_identity(path)
+    node, log = held.enrolled.node if held else path.stem, get_logger("agentbus.identity", file=str(path))
+    deadline_s = time.monotonic() + JOIN_S
+    for attempt in count():
+        try:
+            (await _join(token, pair, node, names, url)).save(path)
+            return
+        except Conflict:
+            # This is another replica of the same image, or an earlier run of this container whose key is lost.
+            taken, node = node, f"{path.stem[: NAME_LENGTH + 4]}-{pair.public[-6:].lower()}"
+            if taken == node:
+                raise
+            log.warning("the node's name belongs to another key, so the node uses another name", taken=taken, node=node)
+        except AgentBusError as error:
+            if held is not None and _is_usable(held, names):
+                log.info("the node continues with its stored identity", why=str(error))
+                return
+            if not error.retryable or time.monotonic() > deadline_s:
+                raise
+            if attempt in (0, 1):
+                log.warning("waiting for an enroller", why=str(error))
+            await asyncio.sleep(backoff_s(attempt, 0.25, 2.0))
+
+
+def _stored_key(path: Path) -> KeyPair:
+    """Load the node's key. A new key is stored before it is used, because a lost reply would bind the name to it."""
+    if not path.exists():
+        write_secret(path, KeyPair.create().reveal_seed() + "\n")
+    return KeyPair.load(path)
+
+
+async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str], url: str | None) -> Credentials:
+    wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple(names))
+    if token.joiner.enrolled.expires_s <= time.time():
+        raise ConfigurationError("the join token has expired. Create a new token with: agentbus realm join-token DIR")
+    joiner, evidence = Identity(token.joiner), NewcomerEvidence(join_token=token)
+    async with Node(url, identity=joiner) as asking:
+        return await join(asking, token.joiner, pair, wanted, evidence, time.time(), site=joiner.site)
+
+
+def _is_usable(held: Credentials, names: Sequence[str]) -> bool:
+    """Return whether an identity covers these agents, and is valid or can still be renewed."""
+    return all(map(held.enrolled.hosts, names)) and (held.asking or held).enrolled.expires_s > time.time()

@@ -1,0 +1,68 @@
+"""Run the enroller of a machine, with an identity that the enroller issues to itself.
+
+The machine holds the signing key of the role ``enroller``. Its identity therefore needs no other enroller, and cannot
+expire while the machine is switched off.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import NoReturn
+
+from ..._backoff import backoff_s
+from ...errors import AgentBusError
+from ...observability._loggers import get_logger, traced
+from ...runtime._node import Node
+from .._credentials import Credentials
+from .._nkeys import KeyPair
+from .._node_credential_rotation import Identity
+from ..realm._identity_issuer import VALID_S, Wanted, issue
+from ._enrolment_decisions import machine_node
+from ._register_storage import ROLE, RegisterStorage
+from ._service import Enroller
+
+CHECK_S = 1.0
+"""Seconds between two checks whether the identity must be issued again."""
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 10.0
+
+
+async def run_enroller(folder: Path, number: int, valid_s: int) -> NoReturn:
+    """Run an enroller that is connected to the machine's own server, and start it again after each failure."""
+    log, loop, failures = get_logger("agentbus.machine"), asyncio.get_running_loop(), 0
+    while True:
+        began_s = loop.time()
+        try:
+            await _run_once(folder, number, valid_s)
+        except AgentBusError as error:
+            log.warning("the enroller has failed, and is started again", why=str(error))
+        except Exception as error:  # The server must keep running.
+            log.error("the enroller has failed, and is started again", error=type(error).__name__, **traced(error))
+        failures = 0 if loop.time() - began_s > 6 * MAX_PAUSE_S else failures + 1
+        await asyncio.sleep(backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S))
+
+
+async def _run_once(folder: Path, number: int, valid_s: int) -> None:
+    enroller, pair = Enroller(folder, valid_s=valid_s), KeyPair.create()
+    storage = enroller._storage  # pyright: ignore[reportPrivateUsage]
+    identity = Identity(_issued(storage, pair, number))
+    async with Node(storage.state.public.urls[number - 1], identity=identity, agents={ROLE: enroller}) as node:
+        running = asyncio.ensure_future(node.run())
+        try:
+            while not (await asyncio.wait([running], timeout=CHECK_S))[0]:
+                held = identity.credentials
+                # The guard must learn of new signing keys, or it would reject the requests of their nodes.
+                if held.realm != storage.state.public or not 0 <= time.time() - held.enrolled.issued_s < VALID_S / 2:
+                    await identity.take(_issued(storage, pair, number))
+            running.result()
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+
+
+def _issued(storage: RegisterStorage, pair: KeyPair, number: int) -> Credentials:
+    realm = storage.snapshot().public
+    wanted = Wanted(key=pair.key, node=machine_node(number), role=ROLE, names=(ROLE,))
+    issued = issue(wanted, storage.signing_key(ROLE), realm, int(time.time()))
+    return Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm)

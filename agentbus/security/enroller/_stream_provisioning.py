@@ -1,0 +1,94 @@
+"""Create the streams of a realm with identities, which ordinary nodes may not do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import fields
+from typing import Any, cast
+
+from ...agents._handler_context import Context
+from ...errors import ConfigurationError, StorageFailed, Unauthorized
+from ...messaging._durable_streams import content_spec
+from ...messaging._realm_event_history import history_spec
+from ...messaging._site_placement import HUB, site_of
+from ...transports._interface import StreamLimits
+from ..realm._register_stream import register_spec
+from ..realm._state_file import RealmState
+from ._site_provisioning import set_up_hub
+from ._stream_specs import stream_specs
+
+
+class StreamProvisioner:
+    """Creates the streams, and remembers for which settings of the realm it has done so.
+
+    Args:
+        limits: See `Enroller`'s argument ``streams``.
+        bucket_bytes: See `Enroller`.
+
+    Attributes:
+        made: The settings for which the streams were last created.
+        has_content: Whether the stream for large durable events exists.
+    """
+
+    def __init__(self, limits: StreamLimits | Mapping[str, Any] | None, bucket_bytes: int) -> None:
+        self.made: object = None
+        self.has_content = False
+        self._limits = limits if limits is None or isinstance(limits, StreamLimits) else _limits_of(limits)
+        self._bucket_bytes = bucket_bytes
+        self._warned = False
+
+    def limits(self, state: RealmState) -> StreamLimits:
+        """Return the limits of the streams for durable events."""
+        return self._limits or (StreamLimits(replicas=3) if state.servers >= 3 else StreamLimits())
+
+    async def ensure(self, ctx: Context, state: RealmState) -> None:
+        """Create the streams, unless that was done for the same settings. Raises as `Transport.ensure_stream` does."""
+        wanted, limits = (state.layout, state.servers, is_hub(ctx, state), sorted(state.sites)), self.limits(state)
+        if wanted == self.made:
+            return
+        if is_hub(ctx, state):
+            await set_up_hub(ctx.transport, state, limits)
+        for spec in stream_specs(state, limits, self._bucket_bytes):
+            await ctx.transport.ensure_stream(spec)
+        await self.ensure_content(ctx, state)
+        with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
+            await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
+        if state.machines:  # The register comes last, so that no node is admitted before its streams exist.
+            await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))
+        self.made = wanted
+
+    async def ensure_content(self, ctx: Context, state: RealmState) -> None:
+        """Create the stream for large durable events. A failure is only logged, because all else works without it."""
+        self.has_content = False  # The realm's settings may have changed.
+        try:
+            await ctx.transport.ensure_stream(content_spec(state.public.realm, self.limits(state)))
+            self.has_content = True
+        except (Unauthorized, StorageFailed) as error:
+            if not self._warned:
+                remedy = "run agentbus realm push if an older version created the realm, or give its streams more space"
+                ctx.log.warning(
+                    "durable events above the broker's limit can't be stored", error=str(error), remedy=remedy
+                )
+            self._warned = True
+
+
+def is_hub(ctx: Context, state: RealmState) -> bool:
+    """Return whether the realm is a hub, and its servers have been restarted since it became one."""
+    return bool(state.uplinks) and site_of(ctx.transport) == HUB
+
+
+def _limits_of(given: object) -> StreamLimits:
+    """Convert a mapping, as ``agentbus run --set`` passes it. Raises `ConfigurationError`."""
+    kinds = {
+        each.name: {"int": (int,), "float": (int, float), "bool": (bool,)}[str(each.type)]
+        for each in fields(StreamLimits)
+    }
+    if isinstance(given, Mapping):
+        values = cast("Mapping[str, Any]", given)
+        if all(type(value) in kinds.get(name, ()) for name, value in values.items()):
+            return StreamLimits(**values)
+    raise ConfigurationError(
+        f'streams={given!r} is not valid. Pass a StreamLimits, or a mapping such as {{"max_bytes": 1073741824}} '
+        f"with numbers for these keys: {', '.join(kinds)}."
+    )

@@ -1,0 +1,64 @@
+"""Give an existing realm machine files and a shared register. Its own enroller must have stopped."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from ...errors import ConfigurationError, StorageFailed, Unauthorized
+from .._credentials import write_secret
+from ..electorate import Electorate
+from ..electorate._voter_set_follower import epochs_stream, epochs_subject
+from ..enroller._voter_set_publisher import with_seats
+from ._identity_issuer import VALID_S
+from ._machine_files import machine_names
+from ._operator_folder import RealmFolder
+from ._permissions import ENROL_TYPE, ROLES
+from ._registry_file import open_books
+from ._server_config import for_machine, with_client_pings
+from ._server_folders import ServerFolders
+from ._server_push_and_drift import connect_as, has_responders
+
+
+async def convert(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bool:
+    """Write the machine files. The first enroller that runs from such a file stores the register on the servers.
+
+    The machines get the signing keys of all roles, because the realm's operators and approvers rely on being renewed.
+
+    Returns:
+        Whether the folder's register was up to date. If it was not, the missing members were taken from the voter set,
+        and the one-time tokens were dropped, because they may have been used.
+
+    Raises:
+        ConfigurationError: An enroller answers, or a server's configuration cannot be converted.
+        NotConnected: No server is reachable.
+    """
+    public, servers, stored = realm.public, ServerFolders(realm.folder / "servers"), b""
+    realm.ca_key()  # Fail before anything is changed.
+    try:
+        configs = [with_client_pings(servers.config(number + 1)) for number in range(realm.state.servers)]
+        for text in configs:
+            for_machine(text, "", ())
+    except (ValueError, KeyError):
+        raise ConfigurationError(
+            "a server.conf was rewritten in another syntax. Keep each setting on one line of the form `name: JSON`."
+        ) from None
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        if await has_responders(transport, f"{public.realm}.any.{ENROL_TYPE}"):
+            raise ConfigurationError(
+                "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
+                f"the servers. If it runs on another machine, copy its register.json into {realm.enroller}."
+            )
+        with suppress(StorageFailed):  # No enroller has ever run.
+            found = await transport.last(epochs_stream(public.realm), epochs_subject(public.realm), timeout_s=timeout_s)
+            stored = found.body if found is not None else b""
+    with open_books(realm.enroller) as register:
+        current = stored in (b"", register.signed)
+        with suppress(Unauthorized):
+            if not current and (newest := Electorate(public.realm, lambda: public.keys_of("enroller"), stored).epoch):
+                register.members, register.tokens = with_seats(register.members, newest, now_s, VALID_S), {}
+    for number, text in enumerate(configs, 1):
+        write_secret(servers.server(number) / "server.conf", text)
+    with realm.exclusive():
+        realm.write(replace(realm.state, machines=machine_names(public.urls), machine_roles=ROLES), now_s)
+    return current

@@ -1,0 +1,157 @@
+"""A machine's data folder, and the nats-server that runs in it.
+
+::
+
+    machine/      the unpacked machine file
+    jetstream/    the streams
+    jwt/          the accounts that the operator has pushed
+
+``jetstream/`` and ``jwt/`` have the same places as in a server's subfolder of the realm's folder.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+from asyncio.subprocess import Process
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NoReturn
+
+from ..._backoff import backoff_s
+from ..._file_operations import open_locked
+from ...errors import ConfigurationError, ServerFailed
+from ...observability._loggers import get_logger
+from ...transports.embedded._config import state_home
+from ...transports.embedded._guardian_launcher import find_server
+from .._credentials import write_secret
+from .._state_folder import realm_folder_name
+from ._machine_files import MachineFile
+from ._server_process import end_with_parent
+
+UNPACKED = "machine"
+OWNER = "jetstream/agentbus.json"
+"""Names the server that has written the data, so that no other server deletes them."""
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 10.0
+STOP_S = 20.0
+
+
+def default_data_folder(path: Path, machine: MachineFile) -> Path:
+    """Return the server's own subfolder if the file is still in the realm's folder, or else a folder of the user."""
+    beside = path.parent / "servers" / str(machine.number)
+    with suppress(OSError):
+        if (beside / "machine.pem").read_text() == machine.files["machine.pem"]:
+            return beside
+    return state_home() / "machines" / f"{realm_folder_name(machine.state.public)}-{machine.number}"
+
+
+@contextmanager
+def locked_data_folder(folder: Path) -> Generator[None]:
+    """Create the data folder, and lock it against a second server. Raises `ConfigurationError`."""
+    try:
+        (folder / UNPACKED).mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor = open_locked(folder / UNPACKED / "lock")
+    except OSError as error:
+        raise ConfigurationError(
+            f"can't write to the data folder {folder}: {error.strerror}. Choose another folder with --data."
+        ) from None
+    if descriptor is None:
+        raise ConfigurationError(f"another agentbus server uses the data folder {folder}. Stop it first.")
+    try:
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def unpack(machine: MachineFile, folder: Path, *, enroller: bool) -> None:
+    """Write a machine's files into its data folder. Raises `ConfigurationError` for another server's data."""
+    state = machine.state
+    owner = {"account": state.public.account, "number": machine.number, "clustered": state.servers > 1}
+    found = owner
+    with suppress(OSError, ValueError):
+        found = json.loads((folder / OWNER).read_text())
+    if found == {**owner, "clustered": False} != owner:
+        raise ConfigurationError(
+            f"{folder} holds the data of a single server, which nats-server would delete when it joins a cluster. Run "
+            "agentbus backup with the old file, start the cluster with empty data folders, and run agentbus restore."
+        )
+    if found != owner:
+        raise ConfigurationError(
+            f"{folder} holds the data of another server or another realm. Choose another folder with --data."
+        )
+    texts = {f"{UNPACKED}/{name}": text for name, text in machine.files.items() if enroller or "/" not in name}
+    for name, text in {**texts, OWNER: json.dumps(owner)}.items():
+        with suppress(OSError):  # `write_secret` reports the cause.
+            (folder / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_secret(folder / name, text)
+
+
+class MachineServer:
+    """Runs nats-server in a data folder, and starts it again when it ends. Its log goes to standard error."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._process: Process | None = None
+
+    def reload(self, *, restart: bool) -> None:
+        """Make the server use the changed files."""
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                self._process.send_signal(signal.SIGTERM if restart else signal.SIGHUP)
+
+    async def run(self, started: Callable[[int], None]) -> NoReturn:
+        """Run until cancelled. `started` gets the process id after each start.
+
+        Raises:
+            ServerFailed: The server has ended before it accepted connections for the first time.
+        """
+        binary, loop = await asyncio.to_thread(find_server), asyncio.get_running_loop()
+        has_started, failures = False, 0
+        while True:
+            began_s = loop.time()
+            process = await self._start(binary)
+            try:
+                if await self._until_listening(process):
+                    has_started, self._process = True, process
+                    started(process.pid)
+                status = await process.wait()
+            finally:
+                self._process = None
+                await _stop(process)
+            if not has_started:
+                raise ServerFailed(
+                    f"nats-server could not start (exit status {status}). Its log above gives the cause."
+                )
+            failures = 0 if loop.time() - began_s > 6 * MAX_PAUSE_S else failures + 1
+            get_logger("agentbus.machine").warning("nats-server has ended, and is started again", status=status)
+            await asyncio.sleep(backoff_s(failures - 1, FIRST_PAUSE_S, MAX_PAUSE_S) if failures else 0)
+
+    async def _start(self, binary: str | Path) -> Process:
+        for stale in (self._folder / UNPACKED).glob("*.ports"):
+            stale.unlink()
+        words = ("-c", f"{UNPACKED}/server.conf", "--ports_file_dir", UNPACKED)
+        return await asyncio.create_subprocess_exec(
+            binary, *words, cwd=self._folder, stdout=2, start_new_session=True, preexec_fn=end_with_parent
+        )
+
+    async def _until_listening(self, process: Process) -> bool:
+        """Wait for the file that nats-server writes when its ports are open. Return False if the server ends first."""
+        while process.returncode is None:
+            if any((self._folder / UNPACKED).glob("*.ports")):
+                return True
+            await asyncio.sleep(0.05)
+        return False
+
+
+async def _stop(process: Process) -> None:
+    with suppress(ProcessLookupError):
+        process.terminate()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(STOP_S):
+            await process.wait()
+    with suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()

@@ -1,0 +1,67 @@
+"""The operator's access to the shared register: store the folder's signed records, and read the members."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from ...errors import Conflict, StorageFailed
+from ._operator_folder import RealmFolder
+from ._record_files import read_cache, read_records
+from ._register_records import assembled
+from ._register_replica import RegisterReplica
+from ._register_stream import RegisterStream
+from ._registry_file import RegistryFile
+from ._server_push_and_drift import connect_as
+
+SHARE_S = 60.0
+
+
+def local_replica(realm: RealmFolder) -> RegisterReplica:
+    """Return the operator's own records. Raises `ConfigurationError`."""
+    return RegisterReplica(realm.public.operator, read_records(realm.enroller))
+
+
+async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Store the operator's records, so that all enrollers receive them. A realm without machine files has none.
+
+    Raises:
+        NotConnected, Unauthorized: No server accepted the connection within `timeout_s`.
+        StorageFailed: The register has no quorum, or no enroller has created it yet.
+    """
+    if not realm.state.machines:
+        return None
+    stream = RegisterStream(local_replica(realm))
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SHARE_S):
+                while True:
+                    await stream.read(transport)
+                    with suppress(Conflict):
+                        return await stream.write_missing(transport, time.time())
+    raise StorageFailed(f"the register could not be updated within {SHARE_S:g} s")
+
+
+async def read_register(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> RegistryFile:
+    """Read all members from the servers. Raises as `share` does."""
+    replica = local_replica(realm)
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        await RegisterStream(replica).read(transport)
+    return register_of(replica)
+
+
+def local_register(realm: RealmFolder) -> RegistryFile:
+    """Return the members that the folder knows. These are all members only if an enroller runs in the folder."""
+    replica = local_replica(realm)
+    replica.merge(read_cache(realm.enroller))
+    return register_of(replica)
+
+
+def register_of(replica: RegisterReplica) -> RegistryFile:
+    """Return the register. An absent node is a former member, because it has no vote but can be revoked."""
+    records = replica.nodes().values()
+    register = assembled(record for record in records if not record.absent)
+    absent = assembled(record for record in records if record.absent)
+    register.former += absent.members + absent.former
+    return register

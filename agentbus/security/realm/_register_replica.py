@@ -1,0 +1,135 @@
+"""A local copy of the shared register. This module does no I/O.
+
+The copy merges the stream, the operator's files, a cache, and the renewals that were granted without a quorum. The
+newest valid version of each record wins, and `unstored` lists the records that the stream lacks. Storing those records
+delivers the operator's changes, records late renewals, and repairs a stream that was restored from a backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+
+from ...errors import ConfigurationError
+from ._record_files import LATER_S
+from ._register_records import (
+    BY_HAND,
+    NODE,
+    REALM_KEY,
+    UNREADABLE,
+    NodeRecord,
+    RealmRecord,
+    combined,
+    opened,
+    verified_realm,
+)
+
+
+class RegisterReplica:
+    """The newest known version of each record.
+
+    Args:
+        operator: The public key of the realm's NATS operator.
+        records: The operator's records, which must include the realm's record.
+
+    Attributes:
+        realm: The realm's newest settings.
+        records: The serialized records, by key.
+        changes: A number that grows with each change.
+
+    Raises:
+        ConfigurationError: `records` has no valid record of the realm.
+    """
+
+    def __init__(self, operator: str, records: Mapping[str, bytes]) -> None:
+        try:
+            self.realm: RealmRecord = verified_realm(records[REALM_KEY], operator)
+        except UNREADABLE as error:
+            raise ConfigurationError(
+                f"the operator's records are not valid ({error}). Run agentbus realm push"
+            ) from None
+        self.records = {REALM_KEY: records[REALM_KEY]}
+        self.changes = 0
+        self._operator = operator
+        self._parsed: dict[str, NodeRecord] = {}
+        self._stored: dict[str, bytes] = {}
+        self.merge(records)
+
+    def merge(self, records: Mapping[str, bytes], *, stored: bool = False) -> None:
+        """Adopt newer records, and ignore invalid records. With `stored`, the records come from the stream."""
+        if stored:
+            self._stored.update(records)
+        if REALM_KEY in records and self._merge_realm(records[REALM_KEY], stored=stored):
+            # The keys that may sign have possibly changed, so all records must be checked again.
+            known, self.records, self._parsed = self.records, {REALM_KEY: records[REALM_KEY]}, {}
+            self._merge_nodes(known, stored=False)
+            self._merge_nodes(self._stored, stored=True)
+        self._merge_nodes(records, stored=stored)
+
+    def _merge_realm(self, record: bytes, *, stored: bool) -> bool:
+        with suppress(*UNREADABLE):
+            if record != self.records[REALM_KEY]:
+                realm = verified_realm(record, self._operator)
+                new, old = ((each.state.public.issued_s, each.updated_s) for each in (realm, self.realm))
+                if new > old or (stored and new == old):
+                    self.realm = realm
+                    self.changes += 1
+                    return True
+        return False
+
+    def _merge_nodes(self, records: Mapping[str, bytes], *, stored: bool) -> None:
+        for key, record in records.items():
+            if record == self.records.get(key) or (parsed := self._parse(key, record)) is None:
+                continue
+            new = _version(key, parsed)
+            old = _version(key, self._parsed[key]) if key in self._parsed else (-1.0, -1.0)
+            if new > old or (stored and new == old):  # Otherwise two enrollers would overwrite each other forever.
+                self.records[key], self._parsed[key] = record, parsed
+                self.changes += 1
+
+    def _parse(self, key: str, record: bytes) -> NodeRecord | None:
+        with suppress(*UNREADABLE):
+            if key.startswith(NODE):
+                return NodeRecord.decode(record)
+            if key.startswith(BY_HAND):
+                signer, body = opened(key, record)
+                return NodeRecord.decode(body) if signer in self.realm.state.public.roles["operator"] else None
+        return None
+
+    def forget_stream(self) -> None:
+        """Forget which records the stream holds, because it must be read again."""
+        self._stored.clear()
+
+    def unstored(self) -> list[str]:
+        """Return the keys of the records that the stream lacks, starting with the realm's record."""
+        return [key for key, record in self.records.items() if self._stored.get(key) != record]
+
+    def expire(self, now_s: float) -> None:
+        """Forget the records that the stream deletes by itself."""
+        for key in [key for key, record in self._parsed.items() if record.keep_s <= now_s]:
+            del self._parsed[key], self.records[key]
+            self._stored.pop(key, None)
+
+    def keep_s(self, key: str) -> float | None:
+        """Return when a record may be deleted, or None for the realm's record."""
+        return self._parsed[key].keep_s if key in self._parsed else None
+
+    def nodes(self) -> dict[str, NodeRecord]:
+        """Return the effective record of each node, which includes the operator's changes."""
+        found = {key.removeprefix(NODE): record for key, record in self._parsed.items() if key.startswith(NODE)}
+        for key, record in self._parsed.items():
+            if key.startswith(BY_HAND):
+                node = key.removeprefix(BY_HAND)
+                found[node] = combined(record, found[node]) if node in found else record
+        return found
+
+    def next_version(self, node: str, record: NodeRecord, now_s: float) -> bytes:
+        """Serialize a node's changed record, so that it replaces the known version even if the clocks differ."""
+        known = self._parsed.get(NODE + node)
+        return replace(record, updated_s=max(now_s, known.updated_s + LATER_S if known else 0)).encode()
+
+
+def _version(key: str, record: NodeRecord) -> tuple[float, float]:
+    """A late renewal of a replaced key must not replace the record of the new key, so `bound_s` comes first."""
+    return record.bound_s if key.startswith(NODE) else 0.0, record.updated_s
