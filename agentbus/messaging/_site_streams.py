@@ -47,7 +47,7 @@ def log_pair(realm: str, place: Placement, log: StreamSpec) -> tuple[StreamSpec,
         subjects=(f"{realm}.log.>", f"{realm}.local.>"),
         rename=(f"{realm}.log.{_TURN}.>", f"{realm}.local.{_TURN}.>"),
         metadata={HUB_KEY: place.hub} | ({SITES_KEY: ",".join(place.sites)} if place.at_hub else {}),
-        first_sequence=_first_sequence(),
+        first_sequence=first_outbox_sequence(),
     )
     own = StreamSource(name=outbox.name, filter=f"{realm}.*.>", rename=f"{realm}.log.>")
     return outbox, _copy(log, own, place, f"{realm}.log.>")
@@ -55,7 +55,7 @@ def log_pair(realm: str, place: Placement, log: StreamSpec) -> tuple[StreamSpec,
 
 def content_pair(realm: str, place: Placement, content: StreamSpec) -> tuple[StreamSpec, StreamSpec]:
     """Like `log_pair`, for the payloads of large events."""
-    outbox = replace(content, name=content_outbox_name(realm), first_sequence=_first_sequence())
+    outbox = replace(content, name=content_outbox_name(realm), first_sequence=first_outbox_sequence())
     return outbox, _copy(content, StreamSource(name=outbox.name), place)
 
 
@@ -65,7 +65,7 @@ def placed_history(place: Placement | None, history: StreamSpec) -> StreamSpec:
         return history
     if place.at_hub:
         return replace(history, sources=tuple(_remote(history.name, site, place) for site in place.sites))
-    return replace(history, first_sequence=_first_sequence())
+    return replace(history, first_sequence=first_outbox_sequence())
 
 
 async def ensure_pair(transport: Transport, outbox: StreamSpec, copy: StreamSpec) -> bool:
@@ -109,6 +109,6 @@ def _inherited(limits: StreamLimits, old: StreamLimits) -> StreamLimits:
     return replace(limits, **{name: default(getattr(old, name)) for name in names})
 
 
-def _first_sequence() -> int:
+def first_outbox_sequence() -> int:
     """Return a number above those of earlier outboxes. After a lost disk, the copies continue from an old number."""
     return time.time_ns() // 1000

@@ -5,7 +5,8 @@ two writes loses or repeats events. A singleton therefore has no consumer. It fo
 memory, and saves the resulting position together with its state.
 
 A position also holds the storage time of its last event. If the stream no longer has that event at that sequence
-number, the stream was restored or recreated, and the reader continues with the events that were stored later.
+number, the stream was restored or recreated. After ``agentbus restore``, the reader continues from the end that the
+stream had then. Otherwise it continues with the events that were stored later than its last event.
 """
 
 from __future__ import annotations
@@ -20,7 +21,9 @@ from math import inf
 
 from .. import _upward as upward
 from ..errors import AgentBusError, ConfigurationError
+from ..messaging._restore_marks import restored_end
 from ..observability._counters import Backlog
+from ..transports._domains import DomainTransport
 from ..transports._interface import ConsumerSpec, Consumption, Inspecting, Job, StoredMessage, Transport
 from ..transports._stream_specs import DetailedPosition, NoConsumer
 
@@ -124,16 +127,34 @@ class StreamReader:
             ConfigurationError: the position of the broker's consumer cannot be adopted.
         """
         position = position or StreamPosition(await _consumer_position(self._transport, self._spec))
-        self._last = self._read = position.after, position.time_s
+        self._last = self._read = await self._rewound(position.after, position.time_s)
         await self._check_history()
-        sequences, until_s = sorted(position.open), self._since_s + TIME_TOLERANCE_S if self._since_s else inf
+        sequences = sorted(
+            sequence for sequence in position.open if self._read[0] == position.after or sequence <= self._read[0]
+        )
+        until_s = self._since_s + TIME_TOLERANCE_S if self._since_s else inf
         for start in range(0, len(sequences), AT_ONCE):
             for message in await asyncio.gather(*map(self._message_at, sequences[start : start + AT_ONCE])):
                 if message is not None and message.time_s <= until_s:
                     self._note_open(message, position.open[message.sequence])
                     self._due.append(message)
-        if lost := len(sequences) - len(self._due):
+        if lost := len(position.open) - len(self._due):
             self._log.error("durable events were dropped before they were handled", count=lost)
+
+    async def _rewound(self, sequence: int, time_s: float) -> tuple[int, float]:
+        """Return the given event, or the stream's end at the time of a restore that has lost that event."""
+        if not time_s or not isinstance(self._transport, DomainTransport):
+            return sequence, time_s
+        found = await self._message_at(sequence)
+        if found is not None and abs(found.time_s - time_s) <= TIME_TOLERANCE_S:
+            return sequence, time_s
+        layout = await self._transport.stream_layout(self._spec.stream)
+        end = restored_end(layout.metadata, sequence, time_s) if layout else None
+        if end is None:
+            return sequence, time_s
+        self._log.info("the checkpoint is ahead of the restored stream", position=sequence, continues_after=end)
+        found = await self._message_at(end) if end else None
+        return end, found.time_s if found else 0.0
 
     def begin(self) -> None:
         """Start to deliver events."""

@@ -3,8 +3,6 @@
 During the migration, all servers run on this machine on loopback: the single server on its data, and the cluster's
 servers on new folders. JetStream snapshots move each stream with its sequence numbers, times and consumers. The old
 data remains as ``jetstream.before``.
-
-Reference: NATS documentation, "JetStream wire API", snapshot and restore.
 """
 
 from __future__ import annotations
@@ -20,10 +18,10 @@ from errno import EADDRINUSE
 from pathlib import Path
 from typing import Any
 
-from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed
-from ...transports._interface import NO_RESPONDERS, Headers
+from ...errors import ConfigurationError, ServerFailed
 from ...transports.embedded._guardian_launcher import find_server
 from ...transports.embedded._server_guardian import free_port, listen_once
+from ...transports.nats._snapshots import READY_S, call, list_streams, restore_snapshot, snapshot, until_replicated
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, write_secret
 from .._nkeys import KeyPair
@@ -33,12 +31,6 @@ from ._server_process import end_with_parent
 from ._state_file import read_state
 
 LOOPBACK = "127.0.0.1"
-CHUNK = 128 * 1024
-READY_S = 60.0
-"""Seconds to wait for the servers to start, and for a stream to have all its replicas."""
-ANSWER_S = 30.0
-AGAIN_S = 0.05
-"""Seconds after which an unanswered message is sent again."""
 DATA, NEW, BEFORE = "jetstream", "jetstream.new", "jetstream.before"
 
 
@@ -126,18 +118,12 @@ async def _moved(move: MigrationPlan) -> list[str]:
         ]
         source = await stack.enter_async_context(_connected(old, move))
         target = await stack.enter_async_context(_connected(clustered[0], move))
-        await _ready(source)
-        await _ready(target)
-        names: list[str] = []
-        while True:
-            told = await _asked(source, "$JS.API.STREAM.NAMES", {"offset": len(names)})
-            names += told.get("streams") or []
-            if len(names) >= told["total"]:
-                break
+        names = [stream["config"]["name"] for stream in await list_streams(source)]
+        await call(target, "STREAM.NAMES")  # Wait until the cluster has a leader.
         for name in names:
             await _move_stream(source, target, name, min(3, len(move.names)))
         for name in names:  # Wait only now, because the servers replicate while other streams are moved.
-            await _until_copied(target, name)
+            await until_replicated(target, name)
         return names
 
 
@@ -188,98 +174,9 @@ async def _connected(url: str, move: MigrationPlan) -> AsyncGenerator[NatsTransp
         await transport.close()
 
 
-async def _ready(transport: NatsTransport) -> None:
-    """Waits until JetStream answers."""
-    deadline = asyncio.get_running_loop().time() + READY_S
-    while True:
-        try:
-            await _asked(transport, "$JS.API.INFO", {}, timeout_s=1.0)
-            return
-        except (StorageFailed, NotConnected):
-            if asyncio.get_running_loop().time() >= deadline:
-                raise
-            await asyncio.sleep(0.2)
-
-
 async def _move_stream(source: NatsTransport, target: NatsTransport, name: str, copies: int) -> None:
-    chunks: asyncio.Queue[tuple[bytes, str, Headers]] = asyncio.Queue()
-
-    def receive(_subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        chunks.put_nowait((body, reply, headers or {}))
-
-    inbox = f"{source.inbox}.snapshot.{secrets.token_hex(8)}"
-    listening = source.subscribe(inbox, receive)
-    try:
-        wanted = {"deliver_subject": inbox, "chunk_size": CHUNK}
-        told = await _asked(source, f"$JS.API.STREAM.SNAPSHOT.{name}", wanted)
-        config = {**told["config"], "num_replicas": copies}
-        restoring = {"config": config, "state": told["state"]}
-        to = (await _asked(target, f"$JS.API.STREAM.RESTORE.{name}", restoring))["deliver_subject"]
-        while True:
-            async with asyncio.timeout(ANSWER_S):
-                body, reply, headers = await chunks.get()
-            if "Status" in headers:  # A status has an empty body like the last chunk, but reports a failure.
-                why = f"{headers['Status']} {headers.get('Description', '')}".strip()
-                raise StorageFailed(f"stream {name!r} could not be moved, because its server gave up: {why}")
-            await _asked(target, to, body)
-            if reply:
-                source.send(reply, b"")
-            if not body:
-                return
-    except TimeoutError:
-        raise StorageFailed(f"stream {name!r} could not be moved: its server has stopped sending") from None
-    finally:
-        listening.unsubscribe()
-
-
-async def _until_copied(transport: NatsTransport, name: str) -> None:
-    """Waits until each server has its copy."""
-    deadline = asyncio.get_running_loop().time() + READY_S
-    while True:
-        told = await _asked(transport, f"$JS.API.STREAM.INFO.{name}", {})
-        cluster: dict[str, Any] = told.get("cluster") or {}
-        replicas: list[dict[str, Any]] = cluster.get("replicas") or []
-        if cluster.get("leader") and all(each.get("current") and not each.get("lag") for each in replicas):
-            return
-        if asyncio.get_running_loop().time() >= deadline:
-            raise StorageFailed(f"stream {name!r}: not all servers have their copy after {READY_S:g} s")
-        await asyncio.sleep(0.2)
-
-
-async def _asked(
-    transport: NatsTransport, subject: str, request: Mapping[str, Any] | bytes, *, timeout_s: float = ANSWER_S
-) -> dict[str, Any]:
-    """Send a request and return the parsed reply, which may be empty. Raises `StorageFailed`.
-
-    The request is repeated while there are no responders, because a subscription takes a moment to reach the other
-    servers of a cluster.
-    """
-    answers: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue()
-
-    def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
-        answers.put_nowait((body, not body and (headers or {}).get("Status") == NO_RESPONDERS["Status"]))
-
-    # A unique inbox keeps a late reply from being mistaken for the next reply.
-    inbox = f"{transport.inbox}.move.{secrets.token_hex(8)}"
-    listening = transport.subscribe(inbox, receive)
-    try:
-        async with asyncio.timeout(timeout_s):
-            while True:
-                transport.send(subject, request if isinstance(request, bytes) else json.dumps(request).encode(), inbox)
-                body, unheard = await answers.get()
-                if not unheard:
-                    break
-                await asyncio.sleep(AGAIN_S)
-    except TimeoutError:
-        raise StorageFailed(f"{subject}: no answer within {timeout_s:g} s") from None
-    finally:
-        listening.unsubscribe()
-    if body.startswith(b"-ERR"):  # The server could not store a chunk of the stream.
-        raise StorageFailed(f"{subject}: {body.decode('utf-8', 'replace')}")
-    told: dict[str, Any] = json.loads(body or b"{}")
-    if error := told.get("error"):
-        raise StorageFailed(f"{subject}: {error.get('description')}")
-    return told
+    async with snapshot(source, name) as (config, state, chunks):
+        await restore_snapshot(target, {**config, "num_replicas": copies}, state, chunks)
 
 
 async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> list[str]:

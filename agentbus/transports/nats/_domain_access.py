@@ -58,6 +58,11 @@ class DomainAccess:
         return str(self._links.info.get("server_name", ""))
 
     @property
+    def server_version(self) -> str:
+        """The version of the server, such as ``2.15.1``."""
+        return str(self._links.info.get("version", ""))
+
+    @property
     def clustered(self) -> bool:
         """Whether the server belongs to a cluster. A single server with an uplink does not."""
         return bool(self._links.info.get("cluster"))

@@ -158,7 +158,7 @@ class OrderedConsumer:
         if headers is not None and "Status" in headers and subject.startswith(self._inbox):
             self._status(headers, reply)
             return
-        sequence, number, time_s = _place(reply)
+        sequence, number, time_s = delivery_position(reply)
         if number != self._expected:
             self._replace(f"message {number} of the consumer arrived instead of {self._expected}")
             return
@@ -293,7 +293,7 @@ class OrderedConsumer:
                 return  # the server expires the consumer
 
 
-def _place(reply: str) -> tuple[int, int, float]:
+def delivery_position(reply: str) -> tuple[int, int, float]:
     """Parse the stream sequence, the consumer sequence and the Unix time from an acknowledgement subject.
 
     `_pull_consumer.acknowledgement` describes the format.

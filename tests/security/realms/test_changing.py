@@ -21,6 +21,7 @@ from agentbus.security.realm._permissions import Layout, beside, permissions, wi
 from agentbus.security.realm._server_push_and_drift import delete_data, push
 from agentbus.security.realm._stream_migration_to_cluster import grow
 from agentbus.storage import Bucket
+from agentbus.transports.nats._snapshots import request
 from agentbus.transports.nats._transport import NatsTransport
 from tests.cli.commands import agentbus
 from tests.nats_server import NatsServer, free_port
@@ -223,16 +224,16 @@ async def test_what_nobody_hears_yet_is_sent_again_while_data_is_moved(tmp_path:
     transport = NatsTransport(server.url, name="move")
     await transport.connect(timeout_s=30.0)
     try:
-        asking = asyncio.ensure_future(growing._asked(transport, "chunk", b"x"))
+        asking = asyncio.ensure_future(request(transport, "chunk", b"x"))
         await asyncio.sleep(0.2)  # the one who restores is not known to this server before
         assert not asking.done(), "that nobody listens is no answer"
         transport.subscribe("chunk", lambda _subject, _body, reply, _headers: transport.send(reply, b'{"kept": 1}'))
         assert await asking == {"kept": 1}
         transport.subscribe("full", lambda _subject, _body, reply, _headers: transport.send(reply, b"-ERR 'disk'"))
         with pytest.raises(StorageFailed, match="disk"):
-            await growing._asked(transport, "full", b"x")
+            await request(transport, "full", b"x")
         with pytest.raises(StorageFailed, match="no answer"):
-            await growing._asked(transport, "nobody", b"x", timeout_s=0.2)
+            await request(transport, "nobody", b"x", timeout_s=0.2)
     finally:
         await transport.close()
         server.stop(kill=True)

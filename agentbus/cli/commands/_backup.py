@@ -1,0 +1,100 @@
+"""Save the stored data of a running realm in one file: durable events, buckets, checkpoints, turns and escrow ledgers.
+
+The nodes keep running. In a realm with identities, give the realm's folder with --realm-dir, or an identity with the
+role operator. The file is not encrypted, and only its owner may read it. It does not contain the realm's folder,
+content stores or other files of the nodes. Use 'agentbus restore' to fill new servers from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from argparse import ArgumentParser, Namespace
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from contextlib import asynccontextmanager, contextmanager
+from pathlib import Path
+from typing import Any
+
+from agentbus.errors import ConfigurationError
+from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.storage._backup._file import atomic_file
+from agentbus.storage._backup._saving import save
+from agentbus.transports._interface import Transport
+from agentbus.transports.nats._transport import NatsTransport
+
+from .._broker_connection import linked
+from .._common_options import add_link, tell
+from .._error_output import UsageError
+from .._output import note
+from ._content._progress import ProgressLine, sized
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("file", type=Path, metavar="FILE", help="the file to write; it is replaced if it exists")
+    add_link(parser)
+    parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="connect with the keys in this realm's folder")
+
+
+def execute(arguments: Namespace) -> int:
+    if arguments.realm_dir and {"--identity", "--realm"} & {*arguments.link}:
+        raise UsageError("--realm-dir already names the realm and its keys. Leave out --identity and --realm")
+    return run_until_terminated(_back_up(arguments))
+
+
+def run_until_terminated(work: Coroutine[Any, Any, None]) -> int:
+    """Run a command that must clean up after SIGTERM as it does after Ctrl-C, and return its exit status."""
+
+    async def run() -> None:
+        task = asyncio.create_task(work)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        await task
+
+    configure_logs("error")
+    try:
+        asyncio.run(run())
+    except asyncio.CancelledError:
+        return 128 + signal.SIGTERM
+    return 0
+
+
+@contextmanager
+def show_progress(stream: str, size: int) -> Generator[Callable[[int], None]]:
+    """Print a line for a stream. On a terminal, also show the transferred bytes."""
+    note(f"{stream}: {sized(size)}")
+    with ProgressLine(stream) as line:
+        yield line.more
+
+
+def nats_transport(transport: Transport) -> NatsTransport:
+    """Return the transport. Raises `ConfigurationError` if its broker is not a nats-server."""
+    if not isinstance(transport, NatsTransport):
+        raise ConfigurationError(f"{transport.url} stores nothing on disk. Give the URL of a nats-server.")
+    return transport
+
+
+async def _back_up(arguments: Namespace) -> None:
+    with atomic_file(arguments.file) as file:
+        async with _connected(arguments) as (transport, realm, account):
+            streams = await save(transport, realm, account, file, show_progress, note)
+        size = file.tell()
+    tell(arguments, {"file": str(arguments.file), "realm": realm, "streams": len(streams), "bytes": size})
+
+
+@asynccontextmanager
+async def _connected(arguments: Namespace) -> AsyncGenerator[tuple[NatsTransport, str, str]]:
+    """Yield a connection, the realm's name, and the key of its account if it has identities."""
+    if arguments.realm_dir:
+        from agentbus.security.realm._operator_folder import RealmFolder
+        from agentbus.security.realm._restore_access import operator_connection
+
+        realm = RealmFolder(arguments.realm_dir)
+        async with operator_connection(realm, arguments.url or "") as transport:
+            yield transport, realm.public.realm, realm.public.account
+    else:
+        identity = arguments.identity
+        async with linked(arguments.url, arguments.realm, identity) as link:
+            yield (
+                nats_transport(link.transport),
+                arguments.realm,
+                identity.credentials.realm.account if identity else "",
+            )

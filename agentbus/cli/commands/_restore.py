@@ -1,0 +1,89 @@
+"""Fill new, empty servers from a file of 'agentbus backup'.
+
+Stop all nodes first. In a realm with identities, start the servers with 'agentbus server FILE --no-enroller', and give
+the realm's folder with --realm-dir. Everything that was stored after the backup is lost, including payments and charges
+to budgets.
+
+The command refuses a damaged file, and servers that already hold the realm's streams. If it is interrupted, run it
+again before you start any node.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from agentbus.errors import ConfigurationError
+from agentbus.storage._backup._file import BackupReader, open_backup
+from agentbus.storage._backup._restoring import fill, finish, plan
+
+from .._broker_connection import linked
+from .._common_options import tell
+from .._output import note
+from ._backup import nats_transport, run_until_terminated, show_progress
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("file", type=Path, metavar="FILE", help="the backup file")
+    target = parser.add_mutually_exclusive_group()
+    target.add_argument(
+        "--url",
+        help="the address of servers without identities. If it contains a password, set AGENTBUS_URL instead "
+        "(default: $AGENTBUS_URL, otherwise embedded://)",
+    )
+    target.add_argument("--realm-dir", type=Path, metavar="DIR", help="the folder of a realm with identities")
+    parser.add_argument("--realm", help="refuse the file unless it is a backup of this realm")
+    parser.add_argument(
+        "--replicas",
+        type=int,
+        choices=range(1, 6),
+        metavar="N",
+        help="the number of replicas of each stream (default: 1 on a single server; in a cluster 3, or the numbers of "
+        "the cluster that was backed up)",
+    )
+
+
+def execute(arguments: Namespace) -> int:
+    note(f"checking {arguments.file}")
+    with open_backup(arguments.file) as backup:
+        return run_until_terminated(_restore(arguments, backup))
+
+
+async def _restore(arguments: Namespace, backup: BackupReader) -> None:
+    origin = backup.origin
+    if arguments.realm not in (None, origin.realm):
+        raise ConfigurationError(
+            f"{arguments.file} is a backup of realm {origin.realm!r}. Give a backup of realm {arguments.realm!r}."
+        )
+    if arguments.realm_dir:
+        await _restore_with_identities(arguments, backup)
+    elif origin.account:
+        raise ConfigurationError(f"realm {origin.realm!r} has identities. Give its folder with --realm-dir.")
+    else:
+        async with linked(arguments.url, origin.realm) as link:
+            transport = nats_transport(link.transport)
+            await fill(transport, backup, arguments.replicas, show_progress)
+            await finish(transport, backup)
+    taken = datetime.fromtimestamp(backup.ended_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    tell(arguments, {"realm": origin.realm, "streams": len(backup.streams), "backup_time": taken})
+
+
+async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> None:
+    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._restore_access import operator_connection, streams_connection
+
+    realm, origin = RealmFolder(arguments.realm_dir), backup.origin
+    if not origin.account:
+        raise ConfigurationError(f"realm {origin.realm!r} of the backup has no identities. Restore it with --url.")
+    if origin.account != realm.public.account:
+        raise ConfigurationError(
+            f"{arguments.file} is a backup of a realm {origin.realm!r} with other keys than the realm in "
+            f"{realm.folder}. Give the folder of the realm that was backed up."
+        )
+    async with operator_connection(realm) as transport:
+        await plan(transport, backup)  # Refuse before the streams' account is opened.
+    async with streams_connection(realm) as transport:
+        await fill(transport, backup, arguments.replicas or (2 if realm.state.servers == 2 else None), show_progress)
+    async with operator_connection(realm) as transport:
+        await finish(transport, backup)

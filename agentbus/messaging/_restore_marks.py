@@ -1,0 +1,36 @@
+"""Records in the metadata of the log where it ended each time that it was restored from a backup.
+
+A backup copies the log before the checkpoints, so a singleton's position can be ahead of the restored log. New events
+then reuse the sequence numbers up to that position. The marks show the singleton where those events start, even if it
+starts only after further restores, and even if the clocks of the new servers are behind.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+KEY = "agentbus-restores"
+MAX_MARKS = 32
+TOLERANCE_S = 1e-5
+
+
+def with_mark(metadata: Mapping[str, str], end: int, backup_s: float) -> dict[str, str]:
+    """Add a restore that left the log at the sequence number `end`. `backup_s` is the time of the backup's end."""
+    return {**metadata, KEY: json.dumps([*_marks(metadata), (end, backup_s)][-MAX_MARKS:])}
+
+
+def restored_end(metadata: Mapping[str, str], sequence: int, time_s: float) -> int | None:
+    """Return the log's end after the restore that lost an event, or None if no restore did.
+
+    `sequence` and `time_s` are the sequence number and the storage time of that event.
+    """
+    ends = (end for end, backup_s in _marks(metadata) if end < sequence and time_s <= backup_s + TOLERANCE_S)
+    return next(ends, None)
+
+
+def _marks(metadata: Mapping[str, str]) -> list[tuple[int, float]]:
+    try:
+        return [(int(end), float(backup_s)) for end, backup_s in json.loads(metadata.get(KEY, "[]"))]
+    except (TypeError, ValueError):  # Somebody has edited the metadata.
+        return []

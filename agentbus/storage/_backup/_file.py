@@ -1,0 +1,192 @@
+"""Writes and reads backup files.
+
+A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A record has a kind, a length and a body::
+
+    O   the `Origin` as JSON; the first record
+    S   a stream's configuration and state as JSON; it is followed by the stream's C and M records
+    C   a chunk of the stream's snapshot
+    M   a `Change`, which was stored while the snapshot was taken: one line of JSON, and then the payload
+    E   the servers' time at the end of the backup; the last record
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import tempfile
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from struct import Struct
+from typing import Any, BinaryIO, NamedTuple
+
+from ..._file_operations import sync_path
+from ...errors import ConfigurationError
+
+MAGIC = b"agentbus backup 1\n"
+_HEAD = Struct(">cI")
+_DIGEST_BYTES = 32
+_BLOCK = 1 << 20
+
+
+class Origin(NamedTuple):
+    """Where a backup was taken.
+
+    Attributes:
+        account: The public key of the realm's account. It is empty for a realm without identities.
+        domain: The JetStream domain. It is empty for a realm without sites.
+    """
+
+    realm: str
+    account: str
+    domain: str
+    server_version: str
+    clustered: bool
+
+
+class Change(NamedTuple):
+    """A stored message, with the headers of the broker."""
+
+    sequence: int
+    time_s: float
+    subject: str
+    headers: dict[str, str]
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class SavedStream:
+    """A stream in a backup file. Its records start at `offset`."""
+
+    config: dict[str, Any]
+    state: dict[str, Any]
+    offset: int
+
+    @property
+    def name(self) -> str:
+        return self.config["name"]
+
+
+class BackupWriter:
+    """Appends records to a new file."""
+
+    def __init__(self, file: BinaryIO, origin: Origin) -> None:
+        self._file, self._hash = file, hashlib.sha256(MAGIC)
+        file.write(MAGIC)
+        self._record(b"O", json.dumps(origin._asdict()).encode())
+
+    @contextmanager
+    def all_or_nothing(self) -> Generator[None]:
+        """Remove the records of the block if it fails."""
+        offset, digest = self._file.tell(), self._hash.copy()
+        try:
+            yield
+        except Exception:
+            self._hash = digest
+            self._file.seek(offset)
+            self._file.truncate()
+            raise
+
+    def stream(self, config: dict[str, Any], state: dict[str, Any]) -> None:
+        self._record(b"S", json.dumps([config, state]).encode())
+
+    def chunk(self, chunk: bytes) -> None:
+        self._record(b"C", chunk)
+
+    def change(self, change: Change) -> None:
+        self._record(b"M", b"%b\n%b" % (json.dumps(change[:-1]).encode(), change.body))
+
+    def finish(self, ended_s: float) -> None:
+        self._record(b"E", json.dumps(ended_s).encode())
+        self._file.write(self._hash.digest())
+
+    def _record(self, kind: bytes, body: bytes) -> None:
+        for part in (_HEAD.pack(kind, len(body)), body):
+            self._hash.update(part)
+            self._file.write(part)
+
+
+@contextmanager
+def atomic_file(path: Path) -> Generator[BinaryIO]:
+    """Yield a file of mode 0600, which replaces `path` if the block succeeds. Raises `ConfigurationError`."""
+    if path.exists() and not path.is_file():
+        raise ConfigurationError(f"{path} is not a regular file. Give the name of the backup file.")
+    path, temporary = path.resolve(), ""
+    try:
+        descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".partial", dir=path.parent)
+        with open(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        os.replace(temporary, path)
+        sync_path(path.parent)
+    except OSError as error:
+        raise ConfigurationError(f"{path} cannot be written: {error.strerror}. Choose another folder.") from None
+    finally:
+        with suppress(OSError):
+            os.unlink(temporary)
+
+
+class BackupReader:
+    """A backup file whose checksum has been verified.
+
+    Attributes:
+        id: The checksum, which identifies the backup.
+        ended_s: The servers' time at the end of the backup.
+    """
+
+    def __init__(self, file: BinaryIO, path: Path) -> None:
+        self._file = file
+        self._end = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
+        if file.read(len(MAGIC)) != MAGIC:
+            raise ConfigurationError(
+                f"{path} is not a backup that this release can read. Give a file from `agentbus backup`."
+            )
+        digest = hashlib.sha256(MAGIC)
+        for offset in range(len(MAGIC), self._end, _BLOCK):
+            digest.update(file.read(min(_BLOCK, self._end - offset)))
+        if file.read() != digest.digest():
+            raise ConfigurationError(f"{path} is damaged or incomplete. Copy it again, or use another backup.")
+        self.id = digest.hexdigest()
+        self.streams: list[SavedStream] = []
+        for kind, body in self._records(len(MAGIC), b"OSE"):
+            if kind == b"O":
+                self.origin = Origin(**json.loads(body))
+            elif kind == b"S":
+                config, state = json.loads(body)
+                self.streams.append(SavedStream(config, state, file.tell()))
+            else:
+                self.ended_s: float = json.loads(body)
+
+    def chunks(self, stream: SavedStream) -> Iterator[bytes]:
+        return (body for _, body in self._records(stream.offset, b"C", until=b"S"))
+
+    def changes(self, stream: SavedStream) -> Iterator[Change]:
+        for _, record in self._records(stream.offset, b"M", until=b"S"):
+            head, _, body = record.partition(b"\n")
+            sequence, time_s, subject, headers = json.loads(head)
+            yield Change(sequence, time_s, subject, headers, body)
+
+    def _records(self, offset: int, kinds: bytes, until: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        while offset < self._end:
+            self._file.seek(offset)
+            kind, size = _HEAD.unpack(self._file.read(_HEAD.size))
+            if kind == until:
+                return
+            offset += _HEAD.size + size
+            if kind in kinds:
+                yield kind, self._file.read(size)
+
+
+@contextmanager
+def open_backup(path: Path) -> Generator[BackupReader]:
+    """Open and verify a backup file. Raises `ConfigurationError`."""
+    if not path.is_file():
+        raise ConfigurationError(f"{path} is not a file. Give a file from `agentbus backup`.")
+    try:
+        with path.open("rb") as file:
+            yield BackupReader(file, path)
+    except OSError as error:
+        raise ConfigurationError(f"{path} cannot be read: {error.strerror}") from None

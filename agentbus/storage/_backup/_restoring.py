@@ -1,0 +1,180 @@
+"""Fills empty servers from a backup file, in steps that can be interrupted at any point.
+
+1. `plan` checks the file against the servers, and changes nothing.
+2. `fill` restores each stream under a *staging subject* instead of its own subjects, so nothing else is stored in it.
+   The stream's metadata names the backup. When all streams are complete, they get their own subjects.
+3. `finish` removes the backup's name from the metadata.
+
+A repeated restore deletes only streams that name the same backup and still have nothing but their staging subject. It
+keeps the streams that already have their own subjects, because nodes may have written to those.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from math import ceil
+from typing import NamedTuple
+
+from ...errors import ConfigurationError, StorageFailed
+from ...messaging._realm_streams import realm_streams
+from ...messaging._restore_marks import with_mark
+from ...messaging._site_streams import first_outbox_sequence
+from ...transports._stream_specs import MESSAGE_ID, TTL
+from ...transports.nats._snapshots import Json, call, list_streams, request, restore_snapshot, until_replicated
+from ...transports.nats._transport import NatsTransport
+from ._file import BackupReader, Change, SavedStream
+from ._saving import Progress, is_outbox
+
+RESTORING = "agentbus-restoring"
+"""The key of the backup's id in the metadata of a stream."""
+STALLED_S = 6.0
+"""Seconds after which a server has given up a restore whose client has gone."""
+GAP = "agentbus-gap"
+"""The subject of the messages that use up the sequence numbers of overwritten values."""
+AT_ONCE, AT_ONCE_BYTES = 256, 1 << 20
+
+
+class Plan(NamedTuple):
+    """The streams to restore, and the names of the streams that an interrupted restore has left incomplete."""
+
+    streams: list[SavedStream]
+    incomplete: list[str]
+
+
+async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
+    """Decide what to restore. Raises `ConfigurationError` if the backup does not fit the servers."""
+    origin, names = backup.origin, {stream.name for stream in backup.streams}
+    if _release(transport.server_version) < _release(origin.server_version):
+        raise ConfigurationError(
+            f"nats-server {transport.server_version} cannot restore a backup of nats-server {origin.server_version}. "
+            "Upgrade the servers first."
+        )
+    if transport.domain != origin.domain:
+        raise ConfigurationError(
+            f"the backup is of the JetStream domain {origin.domain!r}, but the servers have {transport.domain!r}. "
+            "Start them with the configuration of the same hub or site."
+        )
+    streams = await list_streams(transport)
+    found = [*realm_streams(origin.realm, streams), *(each for each in streams if each["config"]["name"] in names)]
+    configs: dict[str, Json] = {each["config"]["name"]: each["config"] for each in found}
+    marked = {name for name, config in configs.items() if config.get("metadata", {}).get(RESTORING) == backup.id}
+    staged = {name for name in marked if _staging(backup, name) + ">" in configs[name].get("subjects", ())}
+    # A node that opens a staged stream adds subjects or sources to it.
+    opened = {name for name in staged if len(configs[name]["subjects"]) > 1 or configs[name].get("sources")}
+    remaining = [stream for stream in backup.streams if stream.name in staged or stream.name not in configs]
+    if (foreign := configs.keys() - marked | opened) and (remaining or not marked):
+        raise ConfigurationError(
+            f"the servers already hold streams of realm {origin.realm!r}, such as {min(foreign)}. Stop all nodes and "
+            "enrollers, and start the servers with empty data folders (`agentbus server FILE --no-enroller`)."
+        )
+    return Plan(remaining, sorted(staged))
+
+
+async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | None, progress: Progress) -> None:
+    """Restore the streams. Raises `StorageFailed`, and the errors of `plan`.
+
+    Args:
+        replicas: The number of replicas of each stream. By default, a single server has one, a cluster keeps the
+            numbers of a cluster's backup, and a cluster gives three replicas to the streams of a single server.
+    """
+    todo = await plan(transport, backup)
+    if todo.incomplete:
+        await asyncio.sleep(STALLED_S)  # When the server gives up the old restore, it would delete the new stream.
+        todo = await plan(transport, backup)
+    for name in todo.incomplete:
+        await request(transport, f"$JS.API.STREAM.DELETE.{name}", b"")
+    if replicas is None and not (transport.clustered and backup.origin.clustered):
+        replicas = 3 if transport.clustered else 1
+    configs: list[Json] = []
+    for stream in todo.streams:
+        with progress(stream.name, stream.state["bytes"]) as advance:
+            configs.append(await _stage(transport, backup, stream, replicas, advance))
+    for config in configs:  # Wait only now, because the servers replicate while other streams are restored.
+        await until_replicated(transport, config["name"])
+    for config in configs:
+        await call(transport, f"STREAM.UPDATE.{config['name']}", config)
+
+
+async def finish(transport: NatsTransport, backup: BackupReader) -> None:
+    """Mark the restore as complete, so that it is refused if it is run again."""
+    for stream in await list_streams(transport):
+        config = stream["config"]
+        if config.get("metadata", {}).pop(RESTORING, None) == backup.id:
+            await call(transport, f"STREAM.UPDATE.{config['name']}", config)
+
+
+def _release(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)[:2]]
+
+
+def _staging(backup: BackupReader, name: str) -> str:
+    return f"{backup.origin.realm}.restoring.{name}."
+
+
+async def _stage(
+    transport: NatsTransport,
+    backup: BackupReader,
+    stream: SavedStream,
+    replicas: int | None,
+    advance: Callable[[int], None],
+) -> Json:
+    """Restore one stream under its staging subject, and return its final configuration."""
+
+    async def chunks() -> AsyncIterator[bytes]:
+        for chunk in backup.chunks(stream):
+            yield chunk
+            advance(len(chunk))
+
+    realm, prefix = backup.origin.realm, _staging(backup, stream.name)
+    metadata = {**stream.config.get("metadata", {}), RESTORING: backup.id}
+    config = {**stream.config, "num_replicas": replicas or stream.config["num_replicas"], "metadata": metadata}
+    staging = {"subjects": [prefix + ">"], "subject_transform": {"src": prefix + ">", "dest": ">"}, "sources": None}
+    if is_outbox(realm, stream.name):
+        config["first_seq"] = first_outbox_sequence()
+        await call(transport, f"STREAM.CREATE.{stream.name}", config | staging)
+        return config
+    end = (await restore_snapshot(transport, config | staging, stream.state, chunks()))["last_seq"]
+    if stream.name == f"agentbus_{realm}_log":
+        config["metadata"] = with_mark(metadata, end, backup.ended_s)
+    if any(change.sequence > end for change in backup.changes(stream)):
+        await until_replicated(transport, stream.name)
+        await _replay(transport, prefix, _without_gaps(backup.changes(stream), end))
+        await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
+    return config
+
+
+def _without_gaps(changes: Iterator[Change], last: int) -> Iterator[Change]:
+    """Yield a message for each sequence number after `last`, because revisions and fencing tokens must not change."""
+    for change in changes:
+        if change.sequence > last:
+            yield from (Change(sequence, 0.0, GAP, {}, b"") for sequence in range(last + 1, change.sequence))
+            yield change
+            last = change.sequence
+
+
+async def _replay(transport: NatsTransport, prefix: str, changes: Iterator[Change]) -> None:
+    async def store(change: Change) -> None:
+        reply = await request(transport, prefix + change.subject, change.body, headers=_replay_headers(change))
+        if reply.get("seq") != change.sequence:
+            raise StorageFailed(f"{change.subject} was not restored at its revision. Run the restore again.")
+
+    batch, size = list[Change](), 0
+    for change in changes:
+        batch.append(change)
+        size += len(change.body)
+        if len(batch) >= AT_ONCE or size >= AT_ONCE_BYTES:
+            await asyncio.gather(*map(store, batch))
+            batch, size = [], 0
+    await asyncio.gather(*map(store, batch))
+
+
+def _replay_headers(change: Change) -> dict[str, str]:
+    """Remove the conditions of the original write, and keep the time at which the message expires."""
+    conditions = ("Nats-Expected-", "Nats-Batch-", MESSAGE_ID)
+    headers = {name: value for name, value in change.headers.items() if not name.startswith(conditions)}
+    if ttl := re.fullmatch(r"(\d+)s", headers.get(TTL, "")):
+        headers[TTL] = f"{max(1, ceil(change.time_s + int(ttl[1]) - time.time()))}s"
+    return headers

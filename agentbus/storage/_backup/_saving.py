@@ -1,0 +1,184 @@
+"""Copies the streams of a running realm into a backup file.
+
+**Order.** The snapshots of different streams are not simultaneous. A stream that records that work is done is therefore
+copied before the streams that hold the effects of that work. After a restore, work may be repeated, but is not skipped.
+
+**Overwritten keys.** A snapshot ends at the sequence number that the stream had at its start. If a key is overwritten
+before the server has read its old value, the snapshot contains neither value. The backup therefore also saves the
+messages that were stored meanwhile, until it has the stream's exact contents at one moment.
+
+**Outboxes.** Other streams copy an outbox, and treat a restored outbox as a new one, all of whose events they copy
+again. Only the settings of an outbox are saved, and the backup waits until the log has copied its events.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
+from datetime import datetime
+from typing import BinaryIO, TypeAlias
+
+from ...errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
+from ...messaging._realm_streams import realm_streams
+from ...messaging._site_placement import outbox_name
+from ...messaging._site_streams import content_outbox_name
+from ...transports.nats._ordered_consumer import delivery_position
+from ...transports.nats._snapshots import READY_S, Json, call, list_streams, private_inbox, request, snapshot
+from ...transports.nats._stream_configuration import nanoseconds
+from ...transports.nats._transport import NatsTransport
+from ._file import BackupWriter, Change, Origin
+
+ORDER = (
+    "agentbus_{realm}_seen",  # A claim that an event was handled must not be newer than the event.
+    "agentbus_{realm}_log",  # It includes the positions of the consumers.
+    "agentbus_{realm}_shard_.+_out",  # Results refer to inputs and to the tokens of leases.
+    "KV_{realm}_checkpoints",  # Checkpoints and the journals of turns record which handlers and steps have run.
+    "KV_{realm}_(?!escrow-).+",
+    "KV_{realm}_escrow-.+",  # An application's bucket may record that a payment was made.
+    "agentbus_{realm}_(?!register$).+",  # Inputs, dead letters, payloads, history and voter sets.
+    "agentbus_{realm}_register",  # It has every member of the voter sets, and the most used tokens.
+)
+ATTEMPTS = 5
+CATCH_UP_S = 20.0
+"""Seconds for which the backup looks for a moment at which it has the exact contents of a stream."""
+Progress: TypeAlias = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+"""Takes a stream's name and size, and yields a function that receives the size of each transferred part."""
+
+
+def is_outbox(realm: str, name: str) -> bool:
+    return name in (outbox_name(realm), content_outbox_name(realm))
+
+
+async def save(
+    transport: NatsTransport, realm: str, account: str, file: BinaryIO, progress: Progress, warn: Callable[[str], None]
+) -> list[str]:
+    """Write a backup, and return the names of its streams. `account` is that of `Origin`.
+
+    Raises:
+        ConfigurationError: The realm has no streams.
+        StorageFailed, NotConnected, Unauthorized.
+    """
+    origin = Origin(realm, account, transport.domain, transport.server_version, transport.clustered)
+    writer, saved = BackupWriter(file, origin), list[str]()
+    for pattern in ORDER:
+        # The streams are listed each time, because a handler may have created one for its effects.
+        for stream in realm_streams(realm, await list_streams(transport)):
+            name = stream["config"]["name"]
+            if name not in saved and _rank(realm, name) == pattern:
+                with progress(name, stream["state"]["bytes"]) as advance:
+                    if is_outbox(realm, name):
+                        writer.stream(stream["config"], stream["state"])
+                    else:
+                        await _save_with_retries(transport, stream["config"], writer, advance, warn)
+                saved.append(name)
+    if not saved:
+        raise ConfigurationError(f"realm {realm!r} has no stored data at {transport.url}. Check --realm and --url.")
+    writer.finish(max(datetime.fromisoformat(each["ts"]).timestamp() for each in await list_streams(transport)))
+    return saved
+
+
+def _rank(realm: str, name: str) -> str:
+    return next(pattern for pattern in ORDER if re.fullmatch(pattern.format(realm=realm), name))
+
+
+async def _save_with_retries(
+    transport: NatsTransport,
+    config: Json,
+    writer: BackupWriter,
+    advance: Callable[[int], None],
+    warn: Callable[[str], None],
+) -> None:
+    name, overwrites = config["name"], config["max_msgs_per_subject"] > 0 and not config.get("sources")
+    for attempt in range(1, ATTEMPTS + 1):
+        try:
+            with writer.all_or_nothing():
+                if config.get("sources"):
+                    await _until_outbox_copied(transport, name)
+                async with snapshot(transport, name, consumers=not overwrites) as (current, state, chunks):
+                    writer.stream(current, state)
+                    async for chunk in chunks:
+                        writer.chunk(chunk)
+                        advance(len(chunk))
+                if overwrites and not await _save_changes(transport, name, state["last_seq"], writer):
+                    warn(f"keys of {name} were overwritten without a pause, so their values are from different moments")
+                return
+        except (StorageFailed, NotConnected) as error:
+            if attempt == ATTEMPTS:
+                raise
+            warn(f"copying {name} again: {error}")
+            await call(transport, f"STREAM.INFO.{name}")  # This waits for a connection and for a leader.
+
+
+async def _until_outbox_copied(transport: NatsTransport, name: str) -> None:
+    deadline = asyncio.get_running_loop().time() + READY_S
+    while True:
+        sources: list[Json] = (await call(transport, f"STREAM.INFO.{name}")).get("sources") or []
+        if not any(each.get("lag") or each["active"] < 0 for each in sources if not each.get("external")):
+            return
+        if asyncio.get_running_loop().time() >= deadline:
+            raise StorageFailed(f"stream {name!r} does not keep up with its outbox")
+        await asyncio.sleep(0.05)
+
+
+async def _last_sequence(transport: NatsTransport, name: str) -> int:
+    return (await call(transport, f"STREAM.INFO.{name}"))["state"]["last_seq"]
+
+
+async def _save_changes(transport: NatsTransport, name: str, last: int, writer: BackupWriter) -> bool:
+    """Save the messages after the sequence number `last`, and return whether the result is exact.
+
+    Each round asks for the stream's end, and reads up to it. A message that an earlier round has missed was overwritten
+    before that end. The result is therefore exact after a round that misses nothing and does not end inside a batch.
+    """
+    end = await _last_sequence(transport, name)
+    if end <= last:
+        return True
+    time, consumer, deliveries = asyncio.get_running_loop().time, secrets.token_hex(8), 0
+    with private_inbox(transport) as (inbox, receive):
+        await _create_consumer(transport, name, consumer, inbox, last + 1)
+        deadline, exact = 0.0, False
+        while not exact and end > last and not 0 < deadline < time():
+            exact, in_batch = True, False
+            while last < end:
+                subject, body, reply, headers = await receive()
+                if subject == inbox:  # A heartbeat, or a request of the flow control.
+                    if answer := reply or headers.get("Nats-Consumer-Stalled"):
+                        transport.send(answer, b"")
+                    elif headers.get("Nats-Last-Consumer") != str(deliveries):
+                        raise StorageFailed(f"the changes of stream {name!r} were interrupted")
+                    elif int(headers["Nats-Last-Stream"]) >= end:  # The remaining messages were removed.
+                        last, exact = end, False
+                    continue
+                sequence, number, time_s = delivery_position(reply)
+                if number != (deliveries := deliveries + 1):
+                    raise StorageFailed(f"a change of stream {name!r} was lost")
+                writer.change(Change(sequence, time_s, subject, dict(headers), body))
+                exact, last = exact and sequence == last + 1, sequence
+                in_batch = "Nats-Batch-Id" in headers and "Nats-Batch-Commit" not in headers
+            exact, deadline = exact and not in_batch, deadline or time() + CATCH_UP_S
+            end = await _last_sequence(transport, name)
+    with suppress(StorageFailed, Unauthorized):  # The server also deletes an unused consumer by itself.
+        await request(transport, f"$JS.API.CONSUMER.DELETE.{name}.{consumer}", b"", timeout_s=1.0)
+    return exact or end <= last
+
+
+async def _create_consumer(transport: NatsTransport, name: str, consumer: str, inbox: str, start: int) -> None:
+    config = {
+        "name": consumer,
+        "deliver_subject": inbox,
+        "deliver_policy": "by_start_sequence",
+        "opt_start_seq": start,
+        "ack_policy": "none",
+        "flow_control": True,
+        "idle_heartbeat": nanoseconds(0.5),
+        "inactive_threshold": nanoseconds(10),
+        "mem_storage": True,
+        "num_replicas": 1,
+    }
+    try:
+        await call(transport, f"CONSUMER.CREATE.{name}.{consumer}", {"stream_name": name, "config": config})
+    except Unauthorized:  # The register has no consumers. It changes rarely, so the next snapshot will be exact.
+        raise StorageFailed(f"stream {name!r} changed during its snapshot") from None

@@ -1,0 +1,208 @@
+"""Copies whole streams with JetStream snapshots, which keep sequence numbers, times and consumers.
+
+Backups and the migration of a single server into a cluster both use this module.
+
+Reference: NATS documentation, "JetStream wire API", snapshot and restore.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Generator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager
+from itertools import count
+from math import inf
+from typing import Any, TypeAlias
+
+from ...errors import NotConnected, StorageFailed, Unauthorized
+from .._interface import NO_RESPONDERS, Denial, Headers
+from ._jetstream import ApiError
+from ._transport import NatsTransport
+
+CHUNK = 128 * 1024
+READY_S = 60.0
+"""Seconds to wait for JetStream to start, and for a stream to have all its replicas."""
+ANSWER_S = 30.0
+AGAIN_S = 0.05
+"""Seconds after which a request without responders is sent again."""
+TRY_S = 5.0
+"""The timeout of a request that can be repeated. It exceeds the 4 s for which a cluster collects a list."""
+Json: TypeAlias = dict[str, Any]
+Receive: TypeAlias = Callable[[], Awaitable[tuple[str, bytes, str, Headers]]]
+
+
+@contextmanager
+def private_inbox(transport: NatsTransport, timeout_s: float = ANSWER_S) -> Generator[tuple[str, Receive]]:
+    """Yield a new subject, and a function that returns the subject, body, reply and headers of its next message."""
+    messages: asyncio.Queue[tuple[str, bytes, str, Headers]] = asyncio.Queue()
+
+    def put(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        messages.put_nowait((subject, body, reply, {} if headers is None else headers))
+
+    async def receive() -> tuple[str, bytes, str, Headers]:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await messages.get()
+        except TimeoutError:
+            raise StorageFailed(f"the server has sent no answer for {timeout_s:g} s") from None
+
+    inbox = f"{transport.inbox}.snapshot.{secrets.token_hex(8)}"
+    subscription = transport.subscribe(inbox, put)
+    try:
+        yield inbox, receive
+    finally:
+        subscription.unsubscribe()
+
+
+async def request(
+    transport: NatsTransport,
+    subject: str,
+    body: Mapping[str, Any] | bytes,
+    *,
+    headers: Headers | None = None,
+    timeout_s: float = ANSWER_S,
+) -> Json:
+    """Send a request and return the parsed reply, which may be empty. Raises `StorageFailed`, `Unauthorized`.
+
+    The request is repeated while there are no responders, because a subscription takes a moment to reach the other
+    servers of a cluster.
+    """
+    with private_inbox(transport, timeout_s + 1) as (inbox, receive):
+        try:
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    transport.expect_denial(subject, inbox)
+                    transport.send(
+                        subject, body if isinstance(body, bytes) else json.dumps(body).encode(), inbox, headers
+                    )
+                    _, answer, _, status = await receive()
+                    if answer or status.get("Status") != NO_RESPONDERS["Status"]:
+                        break
+                    await asyncio.sleep(AGAIN_S)
+        except TimeoutError:
+            raise StorageFailed(f"{subject}: no answer within {timeout_s:g} s") from None
+    if isinstance(status, Denial):
+        raise Unauthorized(
+            f"the broker does not permit {subject}. In a realm with identities, use the role operator, and update the "
+            "permissions with `agentbus realm push DIR`."
+        )
+    if answer.startswith(b"-ERR"):  # The server could not store a chunk of the stream.
+        raise StorageFailed(f"{subject}: {answer.decode('utf-8', 'replace')}")
+    reply: Json = json.loads(answer or b"{}")
+    if error := reply.get("error"):
+        raise ApiError(f"{subject}: {error.get('description')}", error.get("err_code", 0))
+    return reply
+
+
+async def call(transport: NatsTransport, name: str, body: Mapping[str, Any] | None = None) -> Json:
+    """Make a JetStream call that can be repeated, and wait for up to `READY_S` while the servers elect leaders."""
+    deadline = asyncio.get_running_loop().time() + READY_S
+    while True:
+        try:
+            return await request(transport, f"$JS.API.{name}", body or {}, timeout_s=TRY_S)
+        except (StorageFailed, NotConnected) as error:
+            is_final = isinstance(error, ApiError) and error.number not in _UNAVAILABLE
+            if is_final or asyncio.get_running_loop().time() >= deadline:
+                raise
+        await asyncio.sleep(0.2)
+
+
+_UNAVAILABLE = (10008, 10118)
+"""JetStream has no leader, or a stream is offline."""
+
+
+async def list_all(transport: NatsTransport, name: str, key: str) -> list[Json]:
+    """Return the entries under `key` on all pages of a list. Waits until each of them is online."""
+    deadline = asyncio.get_running_loop().time() + READY_S
+    found: list[Json] = []
+    while True:
+        page = await call(transport, name, {"offset": len(found)})
+        if not page.get("missing"):
+            found += page.get(key) or []
+            if not page.get(key) or len(found) >= page["total"]:
+                return found
+        elif asyncio.get_running_loop().time() >= deadline:
+            raise StorageFailed(f"these {key} are offline: {', '.join(page['missing'])}. Start all servers.")
+        else:
+            await asyncio.sleep(0.2)
+
+
+async def list_streams(transport: NatsTransport) -> list[Json]:
+    """Return the configuration and state of each stream of the account."""
+    return await list_all(transport, "STREAM.LIST", "streams")
+
+
+@asynccontextmanager
+async def snapshot(
+    transport: NatsTransport, name: str, *, consumers: bool = True
+) -> AsyncGenerator[tuple[Json, Json, AsyncIterator[bytes]]]:
+    """Yield a stream's configuration, its state, and the chunks of its snapshot. Raises `StorageFailed`."""
+
+    async def chunks() -> AsyncGenerator[bytes]:
+        while True:
+            _, body, reply, headers = await receive()
+            if not body:
+                if headers.get("Status", "204") == "204":
+                    return
+                reason = f"{headers['Status']} {headers.get('Description', '')}".strip()
+                raise StorageFailed(f"the server gave up the snapshot of stream {name!r}: {reason}")
+            # A lost chunk would otherwise be noticed only by a restore. Only the last chunk has no number.
+            if reply and reply.rpartition(".")[2] != str(next(numbers)):
+                raise StorageFailed(f"a part of the snapshot of stream {name!r} was lost")
+            yield body
+            if reply:
+                transport.send(reply, b"")
+
+    numbers = count(1)
+    with private_inbox(transport) as (inbox, receive):
+        wanted = {"deliver_subject": inbox, "chunk_size": CHUNK, "no_consumers": not consumers}
+        head = await request(transport, f"$JS.API.STREAM.SNAPSHOT.{name}", wanted)
+        reconnects = transport.statistics().reconnects
+        async with aclosing(chunks()) as received:
+            yield head["config"], head["state"], received
+        if transport.statistics().reconnects != reconnects:
+            raise StorageFailed(f"the connection was lost during the snapshot of stream {name!r}")
+
+
+async def restore_snapshot(transport: NatsTransport, config: Json, state: Json, chunks: AsyncIterable[bytes]) -> Json:
+    """Create a stream from a snapshot, and return its state. Raises `StorageFailed`.
+
+    The connection must belong to the stream's own account. Through a service import, the server acknowledges every
+    chunk, but restores nothing.
+    """
+    name = config["name"]
+    begun = await request(transport, f"$JS.API.STREAM.RESTORE.{name}", {"config": config, "state": state})
+    async for chunk in chunks:
+        await request(transport, begun["deliver_subject"], chunk)
+    # Before version 2.15, the server indexes the whole stream now.
+    reply = await request(transport, begun["deliver_subject"], b"", timeout_s=ANSWER_S + state["bytes"] / 1e6)
+    if "state" not in reply:
+        raise StorageFailed(f"the server accepted the snapshot of stream {name!r}, but did not create the stream")
+    return reply["state"]
+
+
+async def until_replicated(transport: NatsTransport, name: str) -> None:
+    """Wait until each server has its copy of a stream and of its durable consumers. Raises `StorageFailed`."""
+    time, lag, deadline = asyncio.get_running_loop().time, inf, inf
+    while True:
+        stream = await call(transport, f"STREAM.INFO.{name}")
+        if stream["config"]["num_replicas"] == 1:
+            return
+        if _is_replicated(stream):
+            consumers = await list_all(transport, f"CONSUMER.LIST.{name}", "consumers")
+            if all(_is_replicated(each) for each in consumers if each["config"].get("durable_name")):
+                return
+        remaining = sum(each.get("lag", 0) for each in stream.get("cluster", {}).get("replicas") or ())
+        if remaining < lag:  # A large stream may take any time, as long as it makes progress.
+            lag, deadline = remaining, time() + READY_S
+        if time() >= deadline:
+            raise StorageFailed(f"stream {name!r}: not all servers have their copy after {READY_S:g} s")
+        await asyncio.sleep(0.1)
+
+
+def _is_replicated(info: Json) -> bool:
+    cluster: Json = info.get("cluster") or {}
+    replicas: list[Json] = cluster.get("replicas") or []
+    return bool(cluster.get("leader")) and all(each.get("current") and not each.get("lag") for each in replicas)

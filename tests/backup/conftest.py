@@ -1,0 +1,76 @@
+"""Two servers for all tests of the package, and functions that back up and restore in this process."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+
+import pytest
+
+from agentbus.storage._backup._file import atomic_file, open_backup
+from agentbus.storage._backup._restoring import fill, finish
+from agentbus.storage._backup._saving import Progress, save
+from agentbus.transports.nats import NatsTransport
+from agentbus.transports.nats._snapshots import list_streams
+from tests.nats_server import NatsServer
+
+
+def _server(folder: Path) -> Iterator[NatsServer]:
+    server = NatsServer(folder, jetstream="max_file: 1TB").start()
+    yield server
+    server.kill()
+
+
+@pytest.fixture(scope="package")
+def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
+    yield from _server(tmp_path_factory.mktemp("old"))
+
+
+@pytest.fixture(scope="package")
+def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
+    yield from _server(tmp_path_factory.mktemp("new"))
+
+
+@pytest.fixture
+def realm() -> str:
+    return f"r{secrets.token_hex(6)}"
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    return tmp_path / "realm.backup"
+
+
+def quiet(name: str, size: int) -> nullcontext[Callable[[int], None]]:
+    return nullcontext(lambda _: None)
+
+
+@asynccontextmanager
+async def connected(url: str) -> AsyncIterator[NatsTransport]:
+    transport = NatsTransport(url)
+    await transport.connect(timeout_s=30)
+    try:
+        yield transport
+    finally:
+        await transport.close()
+
+
+async def back_up(url: str, realm: str, file: Path, progress: Progress = quiet) -> list[str]:
+    async with connected(url) as transport:
+        with atomic_file(file) as output:
+            return await save(transport, realm, "", output, progress, print)
+
+
+async def restore(url: str, file: Path, progress: Progress = quiet) -> None:
+    async with connected(url) as transport:
+        with open_backup(file) as backup:
+            await fill(transport, backup, None, progress)
+            await finish(transport, backup)
+
+
+async def streams_of(url: str, realm: str) -> dict[str, dict]:
+    async with connected(url) as transport:
+        streams = await list_streams(transport)
+    return {each["config"]["name"]: each for each in streams if realm in each["config"]["name"]}

@@ -1,0 +1,237 @@
+"""What a backup contains, and what a restore does to servers without identities."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import nullcontext, suppress
+from itertools import count
+
+import pytest
+
+from agentbus import Node
+from agentbus.errors import ConfigurationError
+from agentbus.messaging._durable_streams import seen_spec
+from agentbus.messaging._restore_marks import restored_end, with_mark
+from agentbus.runtime._stream_reader import StreamPosition, StreamReader
+from agentbus.sharding import Journal, ShardJob
+from agentbus.storage import Bucket, Put
+from agentbus.storage._backup import _restoring, _saving
+from agentbus.storage._backup._file import BackupWriter, Origin, atomic_file, open_backup
+from agentbus.transports.nats._snapshots import call
+from tests.backup.conftest import back_up, connected, quiet, restore, streams_of
+from tests.singletons.till import Till, booked, pay
+from tests.waiting import until
+
+
+class Interrupted(Exception):
+    pass
+
+
+@pytest.fixture(autouse=True)
+def _no_wait_for_a_stalled_restore(monkeypatch):
+    monkeypatch.setattr(_restoring, "STALLED_S", 0.0)
+
+
+async def buckets(url, realm, *names):
+    async with connected(url) as transport:
+        for name in names:
+            await (await Bucket.open(transport, name, realm=realm)).put("key", name.encode())
+
+
+def interrupt_at(bucket):
+    def progress(name, size):
+        if name.endswith(bucket):
+            raise Interrupted
+        return quiet(name, size)
+
+    return progress
+
+
+async def test_a_backup_takes_causes_before_effects_and_leaves_out_a_realm_with_a_longer_name(old, realm, file):
+    for name in (realm, f"{realm}_eu"):
+        async with Node(old.url, realm=name) as node:
+            await pay(node, [1])
+            await node.transport.ensure_stream(seen_spec(name, 1))
+            await Journal(node.transport, name, ShardJob(name="job", shards=1)).ensure()
+        await buckets(old.url, name, "escrow-bank", "audit", "checkpoints", "shard-job-leases")
+    assert [name.replace(f"{realm}_", "") for name in await back_up(old.url, realm, file)] == [
+        "agentbus_seen",
+        "agentbus_log",
+        "agentbus_shard_job_out",
+        "KV_checkpoints",
+        "KV_audit",
+        "KV_shard-job-leases",
+        "KV_escrow-bank",
+        "agentbus_dead",
+        "agentbus_shard_job_in",
+    ]
+
+
+async def test_a_restore_keeps_settings_revisions_and_the_positions_of_consumers(old, new, realm, file):
+    async with Node(old.url, realm=realm) as node:
+        await pay(node, range(3))
+        bucket = await Bucket.open(node.transport, "things", realm=realm, history=3, max_bytes=1 << 20)
+        revisions = [await bucket.put("key", value) for value in (b"a", b"b")]
+        consumer = {"durable_name": "work", "ack_policy": "explicit", "deliver_policy": "new"}
+        log = f"agentbus_{realm}_log"
+        await call(node.transport, f"CONSUMER.CREATE.{log}.work", {"stream_name": log, "config": consumer})
+        await pay(node, [3])
+    await back_up(old.url, realm, file)
+    await restore(new.url, file)
+    before, after = await streams_of(old.url, realm), await streams_of(new.url, realm)
+    assert after[log]["config"]["metadata"].pop("agentbus-restores").startswith("[[4, ")
+    for name in (log, bucket.stream):
+        assert (after[name]["config"], after[name]["state"]) == (before[name]["config"], before[name]["state"])
+    async with connected(new.url) as transport:
+        entry = await (await Bucket.open(transport, "things", realm=realm)).get("key")
+        assert (entry.value, entry.revision) == (b"b", revisions[-1])
+        assert await transport.consumer_position(log, "work") == (3, 1)
+
+
+async def test_keys_that_are_overwritten_during_the_snapshot_are_restored_as_of_one_moment(old, new, realm, file):
+    async with connected(old.url) as transport:
+        bucket = await Bucket.open(transport, "accounts", realm=realm)
+        for number in range(30):  # The server reads only 8 MB ahead, so it reaches the accounts late.
+            await bucket.put(f"padding.{number}", os.urandom(500_000))
+        revisions = {}
+
+        async def transfer():
+            for number in count():
+                await bucket.commit([Put("payer", b"%d" % -number), Put("payee", b"%d" % number, ttl_s=3600)])
+                revisions[number] = 32 + 2 * number
+
+        writing = asyncio.create_task(transfer())
+        await until(lambda: revisions)
+        await back_up(old.url, realm, file)
+        writing.cancel()
+    await restore(new.url, file)
+    async with connected(new.url) as transport:
+        bucket = await Bucket.open(transport, "accounts", realm=realm)
+        payer, payee = await bucket.get("payer"), await bucket.get("payee")
+        assert int(payer.value) == -int(payee.value) < 0
+        assert (payer.revision, payee.revision) == (31 + 2 * int(payee.value), 32 + 2 * int(payee.value))
+        assert (await transport.stream_state(bucket.stream)).messages == 32
+
+
+@pytest.mark.parametrize("clock_is_behind", [False, True])
+async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
+    old, new, realm, file, monkeypatch, clock_is_behind
+):
+    save, finish = _saving._save_with_retries, BackupWriter.finish
+    async with Node(old.url, realm=realm) as node:
+        await Bucket.open(node.transport, "checkpoints", realm=realm)
+        await pay(node, [1, 2])
+
+        async def book_more_after_the_log(transport, config, *rest):
+            await save(transport, config, *rest)
+            if config["name"].endswith("_log"):
+                await pay(node, [3, 4, 5])
+                await node.add(till := Till(), name="till")
+                await until(lambda: len(till.numbers) == 5)
+                await node.remove("till")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(_saving, "_save_with_retries", book_more_after_the_log)
+            if clock_is_behind:  # The times that the old server has left in the backup are an hour ahead.
+                patch.setattr(StreamReader, "position", property(an_hour_ahead))
+                patch.setattr(BackupWriter, "finish", lambda writer, ended_s: finish(writer, ended_s + 3600))
+            await back_up(old.url, realm, file)
+    await restore(new.url, file)
+    async with Node(new.url, realm=realm) as node:
+        await pay(node, [6, 7, 8, 9])  # They overtake the checkpoint's position before the singleton starts.
+        await node.add(till := Till(), name="till")
+        await until(lambda: 9 in till.numbers, within_s=10)
+        await node.remove("till")
+        await node.add(Till(), name="till")
+        assert (await booked(node)).numbers == [1, 2, 3, 4, 5, 6, 7, 8, 9]
+
+
+def an_hour_ahead(reader):
+    sequence, time_s = reader._last
+    return StreamPosition(sequence, time_s and time_s + 3600)
+
+
+def test_restore_marks_name_the_first_restore_that_lost_an_event():
+    marks = with_mark(with_mark({}, 10, 100.0), 50, 200.0)
+    assert restored_end(marks, 60, 99.0) == 10, "the singleton did not run between the two restores"
+    assert restored_end(marks, 60, 199.0) == 50
+    assert restored_end(marks, 40, 199.0) is None
+    assert restored_end(marks, 60, 201.0) is None
+    assert restored_end({"agentbus-restores": "edited"}, 60, 99.0) is None
+
+
+async def test_a_restore_refuses_servers_with_a_stream_of_the_realm_and_changes_nothing(old, new, realm, file):
+    await buckets(old.url, realm, "a")
+    await buckets(new.url, realm, "other")
+    await back_up(old.url, realm, file)
+    with pytest.raises(ConfigurationError, match=f"already hold streams of realm '{realm}', such as KV_{realm}_other"):
+        await restore(new.url, file)
+    assert [*await streams_of(new.url, realm)] == [f"KV_{realm}_other"]
+
+
+async def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(old, new, realm, file):
+    await buckets(old.url, realm, "a", "b")
+    await back_up(old.url, realm, file)
+    with pytest.raises(Interrupted):
+        await restore(new.url, file, interrupt_at("_b"))
+    await restore(new.url, file)
+    streams = await streams_of(new.url, realm)
+    assert [(each["config"]["subjects"], each["state"]["messages"]) for each in streams.values()] == [
+        ([f"$KV.{realm}_a.>"], 1),
+        ([f"$KV.{realm}_b.>"], 1),
+    ]
+    with pytest.raises(ConfigurationError, match="already hold"):
+        await restore(new.url, file)
+
+
+@pytest.mark.parametrize("complete", [False, True])
+async def test_a_repeated_restore_never_deletes_what_a_node_has_stored_meanwhile(old, new, realm, file, complete):
+    await buckets(old.url, realm, "a", "b")
+    await back_up(old.url, realm, file)
+    async with connected(new.url) as transport:
+        with open_backup(file) as backup, nullcontext() if complete else pytest.raises(Interrupted):
+            await _restoring.fill(transport, backup, None, quiet if complete else interrupt_at("_b"))
+        bucket = await Bucket.open(transport, "a", realm=realm)
+        await bucket.put("new", b"value")
+        with nullcontext() if complete else pytest.raises(ConfigurationError, match="already hold"):
+            await restore(new.url, file)
+        assert (await bucket.get("new")).value == b"value"
+
+
+@pytest.mark.parametrize(
+    ("origin", "error"),
+    [({"server_version": "2.99.0"}, "Upgrade the servers"), ({"domain": "hub"}, "JetStream domain 'hub'")],
+)
+async def test_a_restore_refuses_servers_that_do_not_fit(new, realm, file, origin, error):
+    with atomic_file(file) as output:
+        BackupWriter(output, Origin(realm, "", "", "2.14.0", False)._replace(**origin)).finish(0.0)
+    with pytest.raises(ConfigurationError, match=error):
+        await restore(new.url, file)
+
+
+def test_a_file_with_any_changed_or_missing_byte_is_refused(file):
+    with atomic_file(file) as output:
+        writer = BackupWriter(output, Origin("r", "", "", "2.14.0", False))
+        with suppress(Interrupted), writer.all_or_nothing():
+            writer.chunk(b"of a failed attempt")
+            raise Interrupted
+        writer.stream({"name": "s"}, {})
+        writer.chunk(b"data")
+        writer.finish(0.0)
+    with open_backup(file) as backup:
+        assert [[*backup.chunks(stream)] for stream in backup.streams] == [[b"data"]]
+    whole = file.read_bytes()
+    for at in range(len(whole)):
+        for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]):
+            file.write_bytes(damaged)
+            with pytest.raises(ConfigurationError, match=r"damaged or incomplete|not a backup"), open_backup(file):
+                pass
+
+
+async def test_a_failed_backup_leaves_the_previous_file_and_no_other(old, realm, file):
+    await buckets(old.url, realm, "a", "b")
+    file.write_bytes(b"previous")
+    with pytest.raises(Interrupted):
+        await back_up(old.url, realm, file, interrupt_at("_b"))
+    assert {path: path.read_bytes() for path in file.parent.iterdir()} == {file: b"previous"}
