@@ -93,12 +93,13 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
         ports=[free_port()],
     )
     admin, thief, folder = enroll("admin", "operator"), enroll("thief", "observer"), str(realm.folder)
+    writer = enroll("writer", "agent")
     enroller = Identity.load(realm.enroller / "enroller.id")
     async with RealmCluster(realm), Node(identity=enroller, agents=[Enroller(realm.enroller)]):
-        async with Node(identity=Identity.load(admin)) as node:
+        async with Node(identity=Identity.load(writer)) as node:
             bucket = await Bucket.open(node.transport, "checkpoints", realm="plant")
             for number in range(20):
-                await bucket.put(f"admin.{number}", os.urandom(500_000))
+                await bucket.put(str(number), os.urandom(500_000))
         ended = await agentbus("backup", str(file), "--identity", thief)
         assert (ended.status, "use the role operator" in ended.err) == (1, True), ended.err
         for option in (("--realm-dir", folder), ("--identity", admin)):
@@ -128,5 +129,5 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
         assert decode(accounts["plant-1"]["jwt"])["nats"] == decode(realm.streams_jwt(0))["nats"]
         with pytest.raises(Unauthorized):
             await Identity.load(thief).connection().connect(timeout_s=0.5)
-        async with Node(identity=Identity.load(admin)) as node:
+        async with Node(identity=Identity.load(writer)) as node:
             assert len(await (await Bucket.open(node.transport, "checkpoints", realm="plant")).keys()) == 20
