@@ -112,8 +112,13 @@ nav:
       - examples/blocklist/README.md
   - Operations:
       - deployment.md
+      - guides/services.md
+      - examples/deployment/README.md
+      - guides/own-nats.md
+      - guides/nats-permissions.md
       - configuration.md
       - guides/monitoring.md
+      - guides/alerts.md
       - guides/dashboard.md
       - guides/operating-a-realm.md
       - guides/sites.md

@@ -1,12 +1,10 @@
-"""docs/deployment.md is true: a nats-server with exactly its permissions lets each feature work, and each of them is
-used; commands have the arguments that units and containers give them; log events are those of the code."""
+"""docs/guides/nats-permissions.md is true: each feature works with exactly its permissions, and uses each of them."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import re
-import shlex
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
@@ -17,14 +15,13 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Backoff, Context, DeadlineExceeded, Node, StreamLimits, cooperative, every, on, rpc
 from agentbus._subjects import matches
-from agentbus.cli._main import parse
 from agentbus.storage import Bucket, Put
 
 from ..nats_server import NatsServer
 from ..waiting import until
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "deployment.md").read_text()
+PAGE = (ROOT / "docs" / "guides" / "nats-permissions.md").read_text()
 TABLE = PAGE.partition("| feature | publish | subscribe |")[2].partition("\n\n")[0]
 FEATURES = {
     feature.strip(): tuple(re.findall(r"`([^`]+)`", cell) for cell in (publish, subscribe))
@@ -292,10 +289,9 @@ async def test_what_is_not_permitted_is_logged_and_the_request_ends_with_its_dea
 async def test_the_configuration_lets_agents_talk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     block = re.search(r"^```conf\n(.*?)^```$", PAGE, re.M | re.S)
     assert block is not None
-    accounts = block[1][block[1].index("accounts {") :]
     monkeypatch.setenv("OPERATOR_PASSWORD", "secret-o")
     monkeypatch.setenv("WORKER_PASSWORD", "secret-w")
-    server = NatsServer(tmp_path, extra=accounts).start()
+    server = NatsServer(tmp_path, extra=block[1]).start()
     try:
         urls = f"nats://worker:secret-w@{server.where}", f"nats://operator:secret-o@{server.where}"
         for scenario in (publishes, hears, asks, answers, answers_clients):
@@ -321,20 +317,3 @@ async def test_a_copy_of_a_stopped_servers_store_has_its_events(tmp_path: Path) 
             assert await agent.next() == "due"
     finally:
         server.stop()
-
-
-def test_the_commands_of_the_unit_and_the_container_have_these_arguments() -> None:
-    unit = re.search(r"^ExecStart=\S+/agentbus (.+)$", PAGE, re.M)
-    container = re.search(r"^CMD (\[.+\])$", PAGE, re.M)
-    assert unit is not None
-    assert container is not None
-    for words in (shlex.split(unit[1]), json.loads(container[1])[1:]):
-        _, arguments = parse(words)
-        assert (arguments.realm, arguments.agents) == ("city", ["house:Thermostat"])
-
-
-def test_the_log_events_are_those_of_the_code() -> None:
-    events = re.findall(r"^\| `([^`]+)` \| (?:error|warning) \|", PAGE, re.M)
-    sources = "".join(path.read_text() for path in (ROOT / "agentbus").rglob("*.py"))
-    assert len(events) >= 5
-    assert [event for event in events if f'"{event}"' not in sources] == []
