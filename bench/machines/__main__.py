@@ -1,0 +1,69 @@
+"""Set up three hosts with the commands of docs/deployment.md, run the ride market on them, and take hosts away.
+
+A run needs Linux, root, iproute2 and nftables. It uses only network namespaces that it creates and removes itself.
+The exit status is 1 if a target is missed, and 2 if the run could not be completed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import signal
+import sys
+import tempfile
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from ..partitions.network import STOP_SIGNALS, Network, RunFailed, require_tools
+from .figures import Figure
+from .hosts import Machines
+from .market import Market
+from .parts import PARTS
+
+VALID_S = 60
+
+
+def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.machines",
+        description=__doc__,
+        epilog="parts:\n" + "\n".join(f"  {name:14}{part.__doc__}" for name, part in PARTS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--parts", nargs="+", choices=PARTS, default=[*PARTS], metavar="NAME", help="parts to run (default: all)")
+    add("--valid", type=int, default=VALID_S, metavar="SECONDS", help=f"validity of identities (default: {VALID_S})")
+    return parser.parse_args(argv)
+
+
+def show(title: str | None, figures: Iterable[Figure]) -> bool:
+    """Print each figure as soon as it is measured, and return whether all targets are met."""
+    print(f"\n{title}", flush=True)
+    met = True
+    for figure in figures:
+        print(f"  {figure}", flush=True)
+        met &= figure.met
+    return met
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    options = arguments(argv)
+    try:
+        require_tools()
+        folder = Path(tempfile.mkdtemp(prefix="agentbus-machines-"))
+        print(f"Identities are valid for {options.valid} s. The machines' files and the logs are in {folder}.")
+        with Network() as network:
+            market = Market(Machines(network, folder), options.valid)
+            met = [show("The cluster is set up with the manual's commands.", market.set_up())]
+            met += [show(PARTS[name].__doc__, PARTS[name](market)) for name in options.parts]
+    except RunFailed as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 2
+    except KeyboardInterrupt:
+        return 130
+    return 0 if all(met) else 1
+
+
+if __name__ == "__main__":
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.default_int_handler)
+    sys.exit(main())
