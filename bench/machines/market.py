@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 import shutil
 import time
 from collections.abc import Callable, Sequence
 
-from agentbus.security._credentials import Credentials
+from agentbus.security._token_enrolment import stored_identity
 
 from ..partitions.network import RunFailed
 from . import manual
@@ -82,7 +83,9 @@ class Market:
                 machines.variables["TOKEN"] = re.findall(r"\S{500,}", machines.run(step.machine, step.command))[0]
             case ["agentbus", "server", _]:
                 log = machines.start(step.machine, f"{step.command} --valid {self.valid_s}")
-                self.wait(f"the server on {step.machine}", lambda: "tls://" in log.read_text("utf-8"))
+                self.wait(
+                    f"the server on {step.machine}", lambda: re.search(r"^url +tls:", log.read_text("utf-8"), re.M)
+                )
             case ["AGENTBUS_JOIN=TOKEN", *words, _]:
                 machines.start(step.machine, f'AGENTBUS_JOIN="$TOKEN" {" ".join(words)} {AGENTS[step.machine]}')
             case _:
@@ -104,9 +107,10 @@ class Market:
         return True
 
     def validity_left_s(self, machine: str) -> float:
-        """Return the seconds until the stored identity of a machine's node expires, or 0 if it has none."""
+        """Return the seconds until the stored identity of a machine's node expires, or minus infinity if it has none."""
         files = self.machines.home(machine).glob(".local/state/agentbus/identities/*/*.id")
-        return max((Credentials.load(file).enrolled.expires_s - time.time() for file in files), default=0.0)
+        identities = filter(None, map(stored_identity, files))
+        return max((each.enrolled.expires_s - time.time() for each in identities), default=-math.inf)
 
     def replicas_are_current(self) -> bool:
         """Ask ``agentbus cluster``, as the manual demands before the next machine may stop."""
