@@ -107,7 +107,7 @@ class Market:
         return True
 
     def validity_left_s(self, machine: str) -> float:
-        """Return the seconds until the stored identity of a machine's node expires, or minus infinity if it has none."""
+        """Return the seconds until a machine's stored identity expires, or minus infinity if there is none."""
         files = self.machines.home(machine).glob(".local/state/agentbus/identities/*/*.id")
         identities = filter(None, map(stored_identity, files))
         return max((each.enrolled.expires_s - time.time() for each in identities), default=-math.inf)
