@@ -74,13 +74,14 @@ def enroll(arguments: Namespace, agents: Iterable[str] | None = None) -> None:
         return
     from agentbus._healing_services import SERVICE_NAMES
     from agentbus.security._node_credential_rotation import Identity
-    from agentbus.security._token_enrolment import enroll_by_token, stored_identity
+    from agentbus.security._token_enrolment import covers, enroll_by_token, stored_identity
 
     path = Path(arguments.identity_file)
-    stored = held.enrolled.names if (held := stored_identity(path)) else ()
-    wanted = {*(stored if agents is None else agents), *(SERVICE_NAMES if arguments.heal else ())}
-    names = tuple(sorted(wanted - {"", "(monitor)"}))
-    if not arguments.parent or names != stored:
+    held = stored_identity(path)
+    if agents is None:
+        agents = ["" if name == held.enrolled.node else name for name in held.enrolled.names] if held else ()
+    names = sorted({*agents, *(SERVICE_NAMES if arguments.heal else ())} - {"(monitor)"})
+    if not (arguments.parent and held and covers(held, names) and len(names) == len(held.enrolled.names)):
         work = enroll_by_token(arguments.join_token, path, names, arguments.url)
         if asyncio.run(until_stopped(work, "joining")):
             raise Closed("the command was stopped before the node had joined the realm")

@@ -60,7 +60,7 @@ def stored_identity(path: Path) -> Credentials | None:
 
 
 async def enroll_by_token(token: JoinToken, path: Path, names: Sequence[str], url: str | None) -> None:
-    """Make sure that the file holds an identity that may host these agents.
+    """Make sure that the file holds an identity that may host these agents. An empty name is the node's own name.
 
     Raises:
         Refused: The token does not admit the node, or the node has been revoked.
@@ -98,7 +98,7 @@ def _stored_key(path: Path) -> KeyPair:
 
 
 async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str], url: str | None) -> Credentials:
-    wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple(names))
+    wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple({name or node: None for name in names}))
     if token.joiner.enrolled.expires_s <= time.time():
         raise ConfigurationError("the join token has expired. Create a new token with: agentbus realm join-token DIR")
     joiner, evidence = Identity(token.joiner), NewcomerEvidence(join_token=token)
@@ -108,4 +108,9 @@ async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str]
 
 def _is_usable(held: Credentials, names: Sequence[str]) -> bool:
     """Return whether an identity covers these agents, and is valid or can still be renewed."""
-    return all(map(held.enrolled.hosts, names)) and (held.asking or held).enrolled.expires_s > time.time()
+    return covers(held, names) and (held.asking or held).enrolled.expires_s > time.time()
+
+
+def covers(held: Credentials, names: Sequence[str]) -> bool:
+    """Return whether an identity may host these agents."""
+    return all((name or held.enrolled.node) in held.enrolled.names for name in names)

@@ -451,5 +451,5 @@ def test_a_revocation_counts_though_no_server_is_there(
     assert main(["identity", "enroll", str(tmp_path / "hall.id"), "--realm-dir", realm, "--node", "hall"]) == 0
     without_server(realm)
     assert main(["identity", "revoke", "hall", "--realm-dir", realm]) == 0
-    assert "The change is saved, and takes effect when the servers next start" in capsys.readouterr().err
+    assert "The change is saved in the folder and its machine files" in capsys.readouterr().err
     assert RealmFolder(realm).state.revoked

@@ -146,7 +146,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _serve_machine(arguments: Namespace) -> int:
-    from agentbus.security._machine import Machine
+    from agentbus.security._machine_runner import Machine
     from agentbus.security.realm._identity_issuer import LONGEST_S, VALID_S
 
     parser = ArgumentParser()

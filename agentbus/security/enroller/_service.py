@@ -119,7 +119,9 @@ class Enroller(Agent):
         self._storage: RegisterStorage = storage
         self._follows_terms = terms is None
         renewal = RenewalPolicy(
-            lambda: storage.state.public.issuers, state.public.realm, lambda *issued: storage.snapshot().void(*issued)
+            lambda: storage.state.public.issuers,
+            state.public.realm,
+            lambda key, at_s: storage.snapshot().void(key, at_s),
         )
         self._decider = EnrolmentDecider(policy, renewal, storage.signing_key, terms=terms, valid_s=valid_s)
         self._failing: set[str] = set()

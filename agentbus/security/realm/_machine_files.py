@@ -112,7 +112,8 @@ def _certificate(folder: Path, state: RealmState, number: int) -> tuple[str, str
     """Return a machine's certificate and key. They are replaced only if the machine has a new host name."""
     hosts = [host_of(state.public.urls[number - 1])]
     hosts += [split_address(uplink)[0] for uplink in state.uplinks[number - 1 : number]]
-    hosts = list(dict.fromkeys([*hosts, *(["localhost"] if "127.0.0.1" in hosts else [])]))
+    hosts += ["localhost"] if "127.0.0.1" in hosts else []
+    hosts = list(dict.fromkeys(hosts))
     paths = [folder / "servers" / str(number) / name for name in (CERTIFICATE, KEY)]
     key = ""
     with suppress(ConfigurationError):

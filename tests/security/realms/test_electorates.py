@@ -213,9 +213,9 @@ async def test_of_two_enrollers_one_issues_sets(world: World) -> None:
                 books.members = tuple(each for each in books.members if each.node != "member")
             await until(lambda: voters(member) == set(), "by the second")
             world.identity("by-hand")  # in the first one's books
-            await until(lambda: not first._publisher.issues, "the first has seen it")
+            await until(lambda: not first._storage.publisher.issues, "the first has seen it")
             await asyncio.sleep(0.6)
-            assert first._publisher.issues is False
+            assert first._storage.publisher.issues is False
             assert voters(member) == set()
     assert member.electorate.forks == []
 

@@ -59,9 +59,16 @@ def covers(pattern: str, other: str) -> bool:
 def test_every_pattern_is_one_and_none_opens_the_whole_api(layout: Layout) -> None:
     allowed = permissions(layout)
     assert set(allowed) == set(ROLES)
-    for each in allowed.values():
+    administering = {"INFO", "STREAM.LIST", "STREAM.NAMES", "CONSUMER.LIST.*"}
+    administering |= {"STREAM.INFO.*", "STREAM.UPDATE.*", "STREAM.SNAPSHOT.*"}
+    for role, each in allowed.items():
         for pattern in each.publish + each.subscribe:
             check_subject(filled(pattern), pattern=True)
+            if role == "operator" and pattern.removeprefix("$JS.API.") in administering:
+                continue
+            if pattern.endswith(f".agentbus_{layout.realm}_register"):
+                assert role in ("operator", "enroller")
+                continue
             tokens = pattern.split(".")
             assert tokens[0] not in (">", "*")
             if tokens[:2] == ["$JS", "API"]:

@@ -79,8 +79,8 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
         asyncio.run(share(realm, int(time()), timeout_s=timeout_s))
     except ConnectionFailed as error:
         command = shell_command("agentbus", "realm", "push", realm.folder)
-        note(f"warning: the register on the servers was not updated: {error}")
-        note(f"{consequence}. Copy the machine files again, or run this when the servers are up: {command}")
+        why = "no server could be reached" if isinstance(error, NotConnected) else str(error)
+        note(f"{consequence}, because {why}. Copy the machine files again, or run this later: {command}")
         return False
     return True
 
