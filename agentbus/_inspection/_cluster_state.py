@@ -11,7 +11,7 @@ import asyncio
 import json
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
@@ -24,6 +24,8 @@ SAFE_REPLICAS = 3
 """A stream with this many replicas survives the loss of one server."""
 CONNECT_S = 4.0
 """A server that accepts no connection within this many seconds counts as offline."""
+SILENT_S = 15.0
+"""A replica that has not answered its leader for this many seconds counts as offline."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +70,11 @@ class ClusterState:
     error: str = ""
 
     @property
+    def offline(self) -> set[str]:
+        """The names of the servers that do not answer, or that hold a replica which is offline."""
+        return {each.name for each in self.servers if not each.online}.union(*(each.offline for each in self.streams))
+
+    @property
     def wanted_replicas(self) -> int:
         """The number of replicas that each stream should have on these servers."""
         return min(SAFE_REPLICAS, len(self.servers))
@@ -88,12 +95,11 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     transport = link.transport
     if not isinstance(transport, NatsTransport):
         raise ConfigurationError(f"{transport.url} has no servers. Use embedded:// or a nats:// URL.")
-    streams: list[StreamStatus] = []
-    error = ""
     try:
-        streams = [_stream_status(info, transport.server_name) for info in await list_streams(link, realm, timeout_s)]
+        infos, error = await list_streams(link, realm, timeout_s), ""
     except StorageFailed as failure:
-        error = str(failure)
+        infos, error = [], str(failure)
+    streams = [_stream_status(info, transport.server_name, ()) for info in infos]
     holders = {name for stream in streams for name in stream.servers}
     offline = {name for stream in streams for name in stream.offline}
     if urls:
@@ -102,9 +108,9 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     else:
         found = await _ask_servers(link, transport, holders - offline, timeout_s)
     servers = {name: ServerStatus(name, name not in offline) for name in holders} | {each.name: each for each in found}
-    # JetStream needs some time to notice that a server has stopped.
+    # JetStream is slow to mark the replicas of a killed server as offline.
     offline = {name for name, server in servers.items() if not server.online}
-    streams = [replace(each, offline=tuple(sorted({*each.offline, *offline} & {*each.servers}))) for each in streams]
+    streams = [_stream_status(info, transport.server_name, offline) for info in infos]
     return ClusterState([servers[name] for name in sorted(servers)], streams, error)
 
 
@@ -148,13 +154,19 @@ async def list_streams(link: CommandConnection, realm: str, timeout_s: float) ->
     return realm_streams(realm, [*({"config": {"name": name}} for name in missing), *entries])
 
 
-def _stream_status(info: Mapping[str, Any], own_server: str) -> StreamStatus:
+def is_offline(replica: Mapping[str, Any], offline_servers: Collection[str]) -> bool:
+    """Return whether a replica in JetStream's information on a stream or a consumer is offline."""
+    return replica.get("offline") or replica["name"] in offline_servers or replica.get("active", 0) > SILENT_S * 1e9
+
+
+def _stream_status(info: Mapping[str, Any], own_server: str, offline_servers: Collection[str]) -> StreamStatus:
     config = info["config"]
     if "state" not in info:
         return StreamStatus(name=config["name"])
     cluster: dict[str, Any] = info.get("cluster") or {}
     leader: str = cluster.get("leader", "") if cluster.get("name") else own_server
     followers: list[dict[str, Any]] = cluster.get("replicas") or []
+    offline = [each["name"] for each in followers if is_offline(each, offline_servers)]
     return StreamStatus(
         name=config["name"],
         messages=info["state"]["messages"],
@@ -163,8 +175,8 @@ def _stream_status(info: Mapping[str, Any], own_server: str) -> StreamStatus:
         replicas=config["num_replicas"],
         leader=leader,
         servers=tuple(sorted({leader, *(each["name"] for each in followers)} - {""})),
-        offline=tuple(each["name"] for each in followers if each.get("offline")),
-        lag=max((each.get("lag", 0) for each in followers if not each.get("offline")), default=0),
+        offline=tuple(offline),
+        lag=max((each.get("lag", 0) for each in followers if each["name"] not in offline), default=0),
     )
 
 

@@ -18,6 +18,7 @@ DAY_S = 86400
 NOTICE_S = 30 * DAY_S
 """Warnings start this many seconds before an expiry."""
 ENROLL_AGAIN = "Enroll the node again with agentbus identity enroll --realm-dir DIR, and replace its identity file."
+NEW_REALM = "The authority cannot be renewed. Create a new realm with agentbus realm init, and move the nodes to it."
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +42,8 @@ def date_of(time_s: float) -> str:
 def authority_expiry(realm: RealmFile) -> list[Expiry]:
     """Return the expiry of the realm's certificate authority, or nothing if it relies on the system's authorities."""
     certificates = trusting(realm).get_ca_certs() if realm.ca else []
-    remedy = "The authority cannot be renewed. Create a new realm with agentbus realm init, and move the nodes to it."
     ends_s = [ssl.cert_time_to_seconds(str(each["notAfter"])) for each in certificates]
-    return [Expiry("The realm's certificate authority", max(ends_s), remedy)] if ends_s else []
+    return [Expiry("The realm's certificate authority", max(ends_s), NEW_REALM)] if ends_s else []
 
 
 def server_expiry(server: str, expires_s: float, site: str = "") -> Expiry:

@@ -285,7 +285,9 @@ class Identity:
     def _expiries(self) -> list[Expiry]:
         """Return the dates on which this node will stop working. `Renewal` warns of an identity that it renews."""
         found, transport = authority_expiry(self.credentials.realm), self._transport
-        if transport is not None and (expires_s := transport.certificate_expires_s) is not None:
+        expires_s = transport.certificate_expires_s if transport is not None else None
+        # Renewing a certificate that lasts as long as the authority, such as a machine's, would not help.
+        if transport is not None and expires_s is not None and all(expires_s < each.expires_s for each in found):
             found.append(server_expiry(transport.server_name, expires_s, self.site))
         if self._renewal is None and not self._renewed_elsewhere:
             found += identity_expiry(self.credentials)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ...observability._terminal_escaping import shell_command
 from .._credentials import Credentials, read_secret
-from .._expiry_warnings import DAY_S, Expiry, authority_expiry
+from .._expiry_warnings import DAY_S, NEW_REALM, Expiry, authority_expiry
 from .._nkeys import public_nkey
 from ._certificates import end_of
 from ._operator_folder import ENROLLER, RealmFolder
@@ -15,11 +15,10 @@ from ._registry_file import read_books
 
 def folder_expiries(realm: RealmFolder) -> Iterator[Expiry]:
     """Yield the expiries that concern every realm. Raises `ConfigurationError` if a file is damaged."""
-    authority = authority_expiry(realm.public)
-    yield from authority
+    yield from authority_expiry(realm.public)
     for path in sorted(realm.folder.glob("servers/*/machine.pem")):  # These last as long as the authority.
         expires_s = end_of(read_secret(path, "restore it from a backup")).timestamp()
-        yield from (Expiry(f"The machine certificate {path}", expires_s, each.remedy) for each in authority)
+        yield Expiry(f"The machine certificate {path}", expires_s, NEW_REALM)
     for site in realm.state.sites:
         if (path := realm.folder / "sites" / site / "tls" / "server.pem").exists():
             expires_s = end_of(read_secret(path, "create one with agentbus realm renew")).timestamp()

@@ -14,9 +14,10 @@ from structlog.testing import capture_logs
 
 from agentbus import Node
 from agentbus.errors import Refused
-from agentbus.security import Identity, KeyPair, _enrolment_renewal, _expiry_warnings
+from agentbus.security import Credentials, Identity, KeyPair, _enrolment_renewal, _expiry_warnings
 from agentbus.security._enrolment_renewal import Renewal, RenewalConfig
 from agentbus.security._expiry_warnings import DAY_S, date_of
+from agentbus.security.enroller import Enroller
 from agentbus.security.realm import Layout, RealmFolder, Wanted, create
 from agentbus.security.realm._server_push_and_drift import reload
 from agentbus.security.realm._site_folders import make_hub, write_site
@@ -29,9 +30,9 @@ from tests.waiting import until
 from .world import World
 
 
-def aged_realm(folder: Path, days: int) -> tuple[RealmFolder, int]:
+def aged_realm(folder: Path, days: int, *, machines: bool = False) -> tuple[RealmFolder, int]:
     made_s = int(time.time()) - days * DAY_S
-    return create(folder / "realm", Layout(realm="plant"), now_s=made_s, ports=[free_port()]), made_s
+    return create(folder / "realm", Layout(realm="plant"), now_s=made_s, ports=[free_port()], machines=machines), made_s
 
 
 def enrolled(realm: RealmFolder, node: str, role: str, at_s: float, valid_s: int) -> Identity:
@@ -121,7 +122,7 @@ async def test_doctor_reports_what_has_expired_although_no_server_can_be_reached
     enrolled(realm, "anna", "approver", time.time(), 365 * DAY_S)
     enrolled(realm, "laptop", "operator", time.time(), 3600)
     ended = await agentbus("doctor", str(realm.folder), "--json", "--timeout", "0.1")
-    problems = {finding["problem"] for finding in ended.objects if "joiner.id" not in finding["problem"]}
+    problems = {finding["problem"] for finding in ended.objects}
     assert ended.status == 1
     assert problems == {
         f"The servers' TLS certificate expired on {date_of(made_s + 365 * DAY_S)}.",
@@ -129,6 +130,23 @@ async def test_doctor_reports_what_has_expired_although_no_server_can_be_reached
         f"The TLS certificate of site ship expires on {date_of(made_s + 415 * DAY_S)}.",
         f"The identity of the operator dashboard expires on {date_of(made_s + 405 * DAY_S)}.",
     }
+
+
+@pytest.mark.slow
+async def test_doctor_reports_the_files_that_machine_files_replace_only_while_they_are_in_use(tmp_path: Path) -> None:
+    realm, made_s = aged_realm(tmp_path, 340, machines=True)
+
+    async def expiries(timeout: str) -> list[str]:
+        findings = (await agentbus("doctor", str(realm.folder), "--json", "--timeout", timeout)).objects
+        return [finding["problem"] for finding in findings if finding["kind"] == "expiry"]
+
+    assert await expiries("0.1") == []
+    enroller = Identity(Credentials.load(realm.enroller / "enroller.id"))
+    async with RealmCluster(realm), Node(identity=enroller, agents={"enroller": Enroller(realm.enroller)}):
+        assert await expiries("10") == [
+            f"The servers' TLS certificate expires on {date_of(made_s + 365 * DAY_S)}.",
+            f"The identity {realm.enroller / 'enroller.id'} expires on {date_of(made_s + 365 * DAY_S)}.",
+        ]
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, read_cluster
@@ -102,7 +103,8 @@ def execute(arguments: Namespace) -> int:
 async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState]:
     timeout_s = arguments.timeout
     async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
-        state = await read_cluster(link, realm, timeout_s, urls)
+        read_state = partial(read_cluster, link, realm, timeout_s, urls)
+        state = await read_state()
         if not arguments.replicas and not arguments.max_bytes:
             return realm, state
         if state.error:
@@ -111,8 +113,8 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState]:
             link, planned_changes(state, realm, arguments.replicas, dict(arguments.max_bytes)), timeout_s
         )
         if arguments.replicas:
-            await until_current(link, [stream.name for stream in state.streams], timeout_s, arguments.wait)
-        return realm, await read_cluster(link, realm, timeout_s, urls)
+            await until_current(link, state, read_state, timeout_s, arguments.wait)
+        return realm, await read_state()
 
 
 def _row(stream: StreamStatus) -> tuple[str, ...]:
@@ -125,8 +127,7 @@ def _row(stream: StreamStatus) -> tuple[str, ...]:
 
 def _problems(state: ClusterState, arguments: Namespace) -> list[str]:
     problems = [state.error] if state.error else []
-    offline = {each.name for each in state.servers if not each.online}.union(*(each.offline for each in state.streams))
-    problems += [f"Server {name} is offline. Start it." for name in sorted(offline)]
+    problems += [f"Server {name} is offline. Start it." for name in sorted(state.offline)]
     problems += [f"Stream {each.name} is unavailable. Start its servers." for each in state.streams if not each.leader]
     if few := ", ".join(stream.name for stream in state.underreplicated):
         command = cluster_command(arguments, state.wanted_replicas)

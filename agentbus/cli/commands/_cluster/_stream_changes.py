@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from agentbus._inspection._cluster_state import ClusterState, StreamStatus, call_jetstream, list_all
+from agentbus._inspection._cluster_state import ClusterState, StreamStatus, call_jetstream, is_offline, list_all
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, StorageFailed
 from agentbus.transports.nats._jetstream import ApiError
@@ -73,15 +73,22 @@ async def apply_changes(link: CommandConnection, changes: Changes, timeout_s: fl
             note(f"{name}: raising from {config['num_replicas']} to {settings['num_replicas']} replicas")
 
 
-async def until_current(link: CommandConnection, streams: Sequence[str], timeout_s: float, wait_s: float) -> None:
+async def until_current(
+    link: CommandConnection,
+    state: ClusterState,
+    read_state: Callable[[], Awaitable[ClusterState]],
+    timeout_s: float,
+    wait_s: float,
+) -> None:
     """Wait until the replicas of the streams and their consumers are current. Offline replicas are not waited for."""
     time = asyncio.get_running_loop().time
     deadline, report_at = time() + wait_s, time() + PROGRESS_S
+    streams = [stream.name for stream in state.streams]
     pending = dict.fromkeys(streams, "waiting for the servers")
     while pending:
         for name, before in list(pending.items()):
             with suppress(StorageFailed):  # A stream does not answer during an election.
-                pending[name] = await _backlog(link, name, timeout_s)
+                pending[name] = await _backlog(link, name, state.offline, timeout_s)
             # A new replica can look current just before it starts to copy, so two checks in a row must agree.
             if not before and not pending[name]:
                 del pending[name]
@@ -93,17 +100,18 @@ async def until_current(link: CommandConnection, streams: Sequence[str], timeout
                 "copy them. Run this command again to keep waiting."
             )
         if time() >= report_at:
+            state = await read_state()  # A new replica may have been placed on a server that has stopped.
             report_at = time() + PROGRESS_S
             for name, backlog in pending.items():
                 note(f"{name}: {backlog or 'almost current'}")
         await asyncio.sleep(POLL_S if pending else 0)
 
 
-async def _backlog(link: CommandConnection, stream: str, timeout_s: float) -> str:
+async def _backlog(link: CommandConnection, stream: str, offline: Collection[str], timeout_s: float) -> str:
     """Describe what the replicas of a stream have yet to copy. The result is empty if they are current."""
     info = await call_jetstream(link, f"STREAM.INFO.{stream}", {}, timeout_s)
     replicas: int = info["config"]["num_replicas"]
-    if not _is_current(info, replicas):
+    if not _is_current(info, replicas, offline):
         lag = max((each.get("lag", 0) for each in info.get("cluster", {}).get("replicas", ())), default=0)
         return f"copying {sized(info['state']['bytes'])}, with a lag of {lag:,}"
     consumers, missing = await list_all(link, f"CONSUMER.LIST.{stream}", "consumers", timeout_s)
@@ -111,12 +119,12 @@ async def _backlog(link: CommandConnection, stream: str, timeout_s: float) -> st
     following = [
         each for each in consumers if each["config"].get("durable_name") and not each["config"]["num_replicas"]
     ]
-    behind = missing + [each["name"] for each in following if not _is_current(each, replicas)]
+    behind = missing + [each["name"] for each in following if not _is_current(each, replicas, offline)]
     return f"copying the consumers {', '.join(behind)}" if behind else ""
 
 
-def _is_current(info: Mapping[str, Any], replicas: int) -> bool:
+def _is_current(info: Mapping[str, Any], replicas: int, offline: Collection[str]) -> bool:
     cluster: dict[str, Any] = info.get("cluster") or {}
     followers: list[dict[str, Any]] = cluster.get("replicas") or []
     complete = bool(cluster.get("leader")) and len(followers) + 1 >= replicas
-    return replicas == 1 or (complete and all(each.get("current") or each.get("offline") for each in followers))
+    return replicas == 1 or (complete and all(each.get("current") or is_offline(each, offline) for each in followers))

@@ -135,7 +135,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     for finding in _check_pings(settings, folder):
         yield finding
     async with operator_link(arguments) as (link, name, urls):
-        if getattr(realm.state, "machines", ()):
+        if realm.state.machines:
             nodes = {service.node for service in await _services(link, timeout_s)}
             for finding in findings_beside_machines(realm, settings.values(), nodes):
                 yield finding

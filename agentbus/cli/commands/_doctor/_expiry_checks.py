@@ -41,7 +41,7 @@ def folder_findings(realm: RealmFolder) -> Iterator[Diagnosis]:
     from agentbus.security.realm._expiry_dates import enroller_expiry, folder_expiries, shared_certificate_expiry
 
     yield from _findings(folder_expiries(realm))
-    if not getattr(realm.state, "machines", ()):
+    if not realm.state.machines:
         yield from _findings([shared_certificate_expiry(realm), *enroller_expiry(realm).values()])
 
 
