@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import os
 import shutil
+import signal
 import time
+from contextlib import asynccontextmanager
 
 import pytest
 
 from agentbus import Node
+from agentbus.cli import main
 from agentbus.errors import Unauthorized
 from agentbus.security import Identity, KeyPair
 from agentbus.security._nkeys import Kind
 from agentbus.security.enroller import Enroller
-from agentbus.security.realm import Layout, Wanted, create
+from agentbus.security.realm import Layout, RealmFolder, Wanted, create
 from agentbus.security.realm._jwt import decode
-from agentbus.security.realm._server_push_and_drift import _link, ask_servers
+from agentbus.security.realm._operator_records import local_replica, read_register
+from agentbus.security.realm._server_push_and_drift import _link, ask_servers, connect_as
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
 from tests.backup.conftest import back_up, connected, restore, streams_of
-from tests.cli.commands import agentbus, finish, line_with, running, start
+from tests.cli.commands import Ended, environment, finish, line, line_with, running, start
+from tests.messaging.test_sites import copying
 from tests.nats_server import free_port
 from tests.singletons.till import PlainTill, pay
 from tests.waiting import until
@@ -32,13 +39,26 @@ WITHOUT_SECURITY = (
 )
 
 
-async def test_both_commands_work_without_the_extra_security(old, new, file):
+@pytest.fixture
+def agentbus(capsys, monkeypatch, tmp_path):
+    """Run a command in a thread of this process, with `tmp_path` as the working directory."""
+
+    async def run(*words):
+        status = await asyncio.to_thread(main, words)
+        return Ended(status, *capsys.readouterr())
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
+    return run
+
+
+async def test_both_commands_work_without_the_extra_security(agentbus, old, new, file):
     async with connected(old.url) as transport:
         await (await Bucket.open(transport, "things", realm="default")).put("key", b"value")
     words = ("backup", str(file), "--url", old.url, "restore", str(file), "--url", new.url, "--json")
     ended = await finish(await start("-c", WITHOUT_SECURITY, *words))
     assert (ended.status, ended.err.count("KV_default_things: ")) == (0, 2), ended.err
-    assert '"streams": 1' in ended.out.splitlines()[-1].replace('":1', '": 1')
+    assert json.loads(ended.out.splitlines()[-1])["streams"] == 1
     assert file.stat().st_mode & 0o777 == 0o600
     assert (await streams_of(new.url, "default"))["KV_default_things"]["state"]["messages"] == 1
     for words, error in (
@@ -75,7 +95,9 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
     await handle(new.url, [4])
 
 
-async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_no_open_access(tmp_path, file):
+async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_no_open_access(
+    agentbus, tmp_path, file
+):
     def enroll(node, role):
         pair = KeyPair.create()
         realm.enroll(pair, Wanted(key=pair.key, node=node, role=role), int(time.time()), 3600).save(tmp_path / node)
@@ -131,3 +153,72 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
             await Identity.load(thief).connection().connect(timeout_s=0.5)
         async with Node(identity=Identity.load(writer)) as node:
             assert len(await (await Bucket.open(node.transport, "checkpoints", realm="plant")).keys()) == 20
+
+
+async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(agentbus, tmp_path):
+    async def run(*words, status=0):
+        ended = await agentbus(*words)
+        assert ended.status == status, ended.err
+        return ended
+
+    @asynccontextmanager
+    async def machine(data, *options):
+        async with running(
+            "server", "prod/127.0.0.1.server", "--data", data, *options, cwd=tmp_path, env=env
+        ) as server:
+            try:
+                assert await line(server.stdout)
+                yield
+            finally:
+                server.send_signal(signal.SIGTERM)
+                await server.wait()
+
+    env = environment(AGENTBUS_HOME=str(tmp_path / "home"))
+    await run("realm", "init", "prod", "--host", "127.0.0.1", "--port", str(free_port()))
+    await run("realm", "token", "prod", "token", "--node", "kiosk")
+    async with machine("old"):
+        await run("identity", "new", "first.id")
+        await run("identity", "enroll", "first.id", "--token", "token", "--joiner", "prod/joiner.id")
+        await run("backup", "prod.backup", "--realm-dir", "prod")
+    await run("identity", "revoke", "first.id", "--realm-dir", "prod", "--no-push")
+    async with machine("new", "--no-enroller"):
+        await run("restore", "prod.backup", "--realm-dir", "prod")
+        realm = RealmFolder(tmp_path / "prod")
+        register = await read_register(realm, int(time.time()))
+        async with connect_as(realm, "operator", int(time.time()), 10) as transport:
+            record = await transport.last("agentbus_default_register", "default.register.operator.realm")
+        assert record.body == local_replica(realm).records["operator.realm"], "it has the later revocation"
+    assert [bool(token.used_by) for token in register.tokens.values()] == [True]
+    async with machine("new"):
+        await run("identity", "new", "second.id")
+        assert (
+            "used"
+            in (
+                await run("identity", "enroll", "second.id", "--token", "token", "--joiner", "prod/joiner.id", status=1)
+            ).err
+        )
+
+
+async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(tmp_path, file):
+    async with copying(tmp_path) as network:
+        at_hub, at_site = PlainTill(), PlainTill()
+        async with network.node("north", "shop", agents={"till": at_site}) as shop:
+            async with network.node("hub", "office", agents={"till": at_hub}) as office:
+                await pay(office, [1])
+                await pay(shop, [2])
+                await until(lambda: len(at_hub.numbers) == len(at_site.numbers) == 2)
+            await back_up(network.url("hub"), "default", file)
+            async with network.node("hub", "office") as office:
+                await pay(office, [3])  # The hub loses this event, but the site has copied it.
+                await pay(shop, [4])  # The hub copies this event again.
+                await until(lambda: len(at_site.numbers) == 4)
+            network.kill("hub")
+            shutil.rmtree(network.home("hub") / "jetstream")
+            await network.start("hub")
+            await network.linked("north")
+            await restore(network.url("hub"), file)
+            async with network.node("hub", "office", agents={"till": (at_hub := PlainTill())}) as office:
+                await pay(office, [5])
+                await pay(shop, [6])
+                await until(lambda: {5, 6} <= {*at_hub.numbers} & {*at_site.numbers}, within_s=120)
+    assert (sorted(at_hub.numbers), sorted(at_site.numbers)) == ([1, 2, 4, 5, 6], [1, 2, 3, 4, 5, 6])

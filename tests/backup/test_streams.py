@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
+import time
+from base64 import b64decode
 from contextlib import nullcontext, suppress
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
@@ -94,15 +98,15 @@ async def test_keys_that_are_overwritten_during_the_snapshot_are_restored_as_of_
         bucket = await Bucket.open(transport, "accounts", realm=realm)
         for number in range(30):  # The server reads only 8 MB ahead, so it reaches the accounts late.
             await bucket.put(f"padding.{number}", os.urandom(500_000))
-        revisions = {}
+        transfers = []
 
         async def transfer():
             for number in count():
                 await bucket.commit([Put("payer", b"%d" % -number), Put("payee", b"%d" % number, ttl_s=3600)])
-                revisions[number] = 32 + 2 * number
+                transfers.append(number)
 
         writing = asyncio.create_task(transfer())
-        await until(lambda: revisions)
+        await until(lambda: len(transfers) > 1)
         await back_up(old.url, realm, file)
         writing.cancel()
     await restore(new.url, file)
@@ -112,6 +116,27 @@ async def test_keys_that_are_overwritten_during_the_snapshot_are_restored_as_of_
         assert int(payer.value) == -int(payee.value) < 0
         assert (payer.revision, payee.revision) == (31 + 2 * int(payee.value), 32 + 2 * int(payee.value))
         assert (await transport.stream_state(bucket.stream)).messages == 32
+
+
+async def test_changes_during_the_snapshot_keep_their_revisions_and_expiry_times(old, new, realm, file, monkeypatch):
+    save_changes, revisions = _saving._save_changes, []
+
+    async def overwrite_first(*arguments):
+        revisions.extend([await bucket.put("key", b"%d" % number, ttl_s=3600) for number in range(5)])
+        return await save_changes(*arguments)
+
+    monkeypatch.setattr(_saving, "_save_changes", overwrite_first)
+    async with connected(old.url) as transport:
+        bucket = await Bucket.open(transport, "things", realm=realm)
+        await back_up(old.url, realm, file)
+    monkeypatch.setattr(_restoring, "time", SimpleNamespace(time=lambda: time.time() + 3000))
+    await restore(new.url, file)
+    async with connected(new.url) as transport:
+        entry = await (await Bucket.open(transport, "things", realm=realm)).get("key")
+        assert (entry.value, entry.revision) == (b"4", revisions[-1])
+        assert (await transport.stream_state(bucket.stream)).messages == 1
+        stored = await call(transport, f"STREAM.MSG.GET.{bucket.stream}", {"seq": entry.revision})
+    assert 500 < int(re.search(rb"Nats-TTL: (\d+)s", b64decode(stored["message"]["hdrs"]))[1]) <= 600
 
 
 @pytest.mark.parametrize("clock_is_behind", [False, True])

@@ -11,7 +11,7 @@ import asyncio
 import signal
 from argparse import ArgumentParser, Namespace
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -46,7 +46,8 @@ def run_until_terminated(work: Coroutine[Any, Any, None]) -> int:
 
     async def run() -> None:
         task = asyncio.create_task(work)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        with suppress(RuntimeError):  # Only the main thread of a Unix process can handle signals.
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         await task
 
     configure_logs("error")

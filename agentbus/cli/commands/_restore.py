@@ -13,6 +13,7 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from datetime import UTC, datetime
 from pathlib import Path
+from time import time
 
 from agentbus.errors import ConfigurationError
 from agentbus.storage._backup._file import BackupReader, open_backup
@@ -71,6 +72,8 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
 
 async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> None:
     from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._operator_records import share
+    from agentbus.security.realm._permissions import register_stream
     from agentbus.security.realm._restore_access import operator_connection, streams_connection
 
     realm, origin = RealmFolder(arguments.realm_dir), backup.origin
@@ -85,5 +88,7 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
         await plan(transport, backup)  # Refuse before the streams' account is opened.
     async with streams_connection(realm) as transport:
         await fill(transport, backup, arguments.replicas or (2 if realm.state.servers == 2 else None), show_progress)
+    if any(stream.name == register_stream(origin.realm) for stream in backup.streams):
+        await share(realm, int(time()))  # The enrollers read the folder's revocations from the register.
     async with operator_connection(realm) as transport:
         await finish(transport, backup)
