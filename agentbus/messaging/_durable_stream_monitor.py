@@ -133,6 +133,8 @@ class StreamMonitor:
     async def _look_at_dead(self, transport: Inspecting) -> None:
         state = await transport.stream_state(self._streams.dead)
         remedy = f"drop or retry dead letters: {self._streams.subjects.command('dead ls')}"
+        if state.fullest[0] == "max_bytes":
+            remedy += f", or enlarge the stream: {self._streams.subjects.command('cluster --max-bytes dead=SIZE')}"
         self._warn(self._streams.dead, state, remedy)
         await self._expiry.check(transport, state.limits.max_age_s)
 
