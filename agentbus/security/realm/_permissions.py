@@ -227,6 +227,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             publish=(
                 *heard,
                 *answers,
+                enrol,
                 f"{realm}.epochs.set",
                 own_history,
                 *_streams(every, ("STREAM.INFO.{s}",), _MAKE),

@@ -1,0 +1,50 @@
+"""Three machines, of which some are lost."""
+
+import os
+import signal
+
+import pytest
+
+from agentbus.errors import Busy
+from agentbus.security import KeyPair
+from agentbus.security.realm._server_push_and_drift import ask_servers
+
+from .fleet import Fleet, eventually, now
+
+pytestmark = pytest.mark.slow
+
+
+async def test_enrolment_survives_one_lost_machine_and_renewal_survives_two(tmp_path):
+    async with Fleet(tmp_path, servers=3) as fleet:
+        await fleet.start()
+        member = await fleet.admitted("member")
+        await fleet.stop(1, wipe=True)
+        await fleet.admitted("second")
+        await fleet.stop(2)
+        renewed = await eventually(
+            lambda: fleet.renew(member), lambda new: new.enrolled.issued_s > member.enrolled.issued_s
+        )
+        for attempt in (fleet.join("third"), fleet.renew(member, fresh=KeyPair.create())):
+            with pytest.raises(Busy, match="cannot store a new identity"):
+                await attempt
+        await fleet.start(1, 2)
+
+        def has_renewal(register):
+            return any(each.until_s == renewed.enrolled.expires_s for each in register.members if each.node == "member")
+
+        await eventually(fleet.register, has_renewal)
+
+
+async def test_machine_restarts_its_server_and_a_changed_file_locks_out_a_stolen_machine(tmp_path):
+    async def peers(server):
+        (settings,) = await ask_servers(fleet.realm, ["$SYS.REQ.SERVER.PING.VARZ"], now(), 5.0)
+        return settings.get(server, {}).get("remotes")
+
+    async with Fleet(tmp_path, servers=3) as fleet:
+        await fleet.start(enroller=False)
+        os.kill(fleet.pids[1], signal.SIGKILL)
+        await eventually(lambda: peers("plant-1"), lambda count: count == 2)
+        fleet.realm.renew(now(), ["127.0.0.1", "127.0.0.1", "localhost"])
+        fleet.copy_file(1)
+        fleet.copy_file(2)
+        await eventually(lambda: peers("plant-1"), lambda count: count == 1)
