@@ -92,6 +92,7 @@ nav:
           - guides/sharding.md
       - Security:
           - guides/identities.md
+          - guides/join-tokens.md
           - guides/admission.md
           - guides/approvals.md
           - guides/encryption.md

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import time
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager, suppress
@@ -87,7 +88,7 @@ async def enroll_by_token(token: JoinToken, path: Path, names: Sequence[str], ur
                 raise
             if attempt in (0, 1):
                 log.warning("waiting for an enroller", why=str(error))
-            await asyncio.sleep(backoff_s(attempt, 0.25, 2.0))
+            await asyncio.sleep(backoff_s(attempt, 0.25, 4.0, random=random.random, jitter=(0.25, 1.0)))
 
 
 def _stored_key(path: Path) -> KeyPair:

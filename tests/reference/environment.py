@@ -18,13 +18,14 @@ VARIABLES = {
         "a command's arguments.",
     ),
     "AGENTBUS_IDENTITY": ("none", "The identity file for commands, unless `--identity` is given."),
+    "AGENTBUS_JOIN": ("none", "A join token, or the path of a file with a token, with which `run` enrolls its node."),
     "AGENTBUS_SEED": (
         "none",
         "The secret key (an NKEY seed, `SU...`) for commands that sign, unless `--key FILE` is given.",
     ),
     "AGENTBUS_HOME": (
         "`$XDG_STATE_HOME/agentbus`, or `~/.local/state/agentbus`",
-        "The folder for the embedded servers' data, logs and passwords.",
+        "The folder for the data of embedded servers and of machine files, and for the identities of joined nodes.",
     ),
     "AGENTBUS_CONTENT": (
         "`content` in the folder of `AGENTBUS_HOME`",

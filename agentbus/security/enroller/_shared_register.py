@@ -64,6 +64,7 @@ class SharedRegister:
         self._snapshot: RealmSnapshot | None = None
         self._cached = self._published = -1
         self._poll_s = 0.0
+        self._waiting = 0
 
     @property
     def state(self) -> RealmState:
@@ -107,6 +108,7 @@ class SharedRegister:
 
     async def update(self, ctx: Context, request: Request, decide: Decision) -> IssuedCredentials | Challenge:
         key, result = NODE + request.wish.wanted.node, None
+        self._waiting += 1
         try:
             async with asyncio.timeout(QUORUM_S), self._lock:
                 while result is None:
@@ -117,12 +119,15 @@ class SharedRegister:
                     with suppress(Conflict):
                         await self._write(ctx, request.wish.wanted.node, record)
                         result = decided
-                await self._publish(ctx)
+                if self._waiting == 1:  # One voter set covers a whole burst of requests.
+                    await self._publish(ctx)
         except _OUTAGE as error:
             if isinstance(error, Conflict):  # The decision itself has found that the name is taken.
                 raise
             if result is None:
                 return self._renew_without_quorum(key, request, decide)
+        finally:
+            self._waiting -= 1
         return result
 
     def _renew_without_quorum(self, key: str, request: Request, decide: Decision) -> IssuedCredentials | Challenge:
@@ -131,8 +136,8 @@ class SharedRegister:
         same_key = known is None or known.member is None or known.member.key == wanted.key
         if request.admission != RENEWAL or request.former_signature or not same_key:
             raise Busy(
-                "the enrollers cannot store a new identity now. Check that most of the realm's servers run. The first "
-                "start of a cluster needs all servers."
+                "the enroller cannot store a new identity now, because the register is overloaded or has no quorum. If "
+                "this lasts, check that most servers run. The first start of a cluster needs all servers."
             )
         result, record = self._decide(request, decide)
         if record is not None:
