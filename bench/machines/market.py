@@ -28,7 +28,7 @@ AGENTS = {
     "a": f"{_RIDES}:CooperativeCab {_RIDES}:Till --set stand=0",
     "b": f"{_RIDES}:CompetitiveCab {_RIDES}:Till --set stand=5",
     "c": f"{_RIDES}:HybridCab {_RIDES}:Till --set stand=10",
-    OPERATOR: f"{_RIDES}:Dispatcher bench.machines.load:Load",
+    OPERATOR: "bench.machines.load:Load",
 }
 """The arguments that replace the manual's agent on each machine."""
 
@@ -138,7 +138,8 @@ class Market:
     def settle(self) -> Sequence[Figure]:
         """Stop the riders, let the till catch up, and compare the two counts."""
         (self.machines.home(OPERATOR) / ORDERING).unlink()
-        self.wait("the last ride", lambda: not self.latest("riders").riding)
+        closed_s = time.monotonic() + POLL_S
+        self.wait("the last ride", lambda: (last := self.latest("riders")).at_s > closed_s and not last.riding)
         paid = self.latest("riders")
         # The till gets two more seconds, in which a fare that is booked twice would show.
         if self.wait_at_most(CATCH_UP_S, lambda: self.latest("till").rides >= paid.rides):

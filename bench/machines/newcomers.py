@@ -16,14 +16,22 @@ from pathlib import Path
 from agentbus.security._token_enrolment import enroll_by_token
 from agentbus.security.realm._join_token import JoinToken
 
+AT_ONCE = 10
+"""With many more connections at once, this process would miss the deadlines of its own TLS handshakes."""
 
-async def enroll_all_at_once(token: JoinToken, count: int) -> float:
+
+async def enroll_all(token: JoinToken, count: int) -> float:
+    places = asyncio.Semaphore(AT_ONCE)
+
+    async def enroll(file: Path) -> None:
+        async with places:
+            await enroll_by_token(token, file, ["greeter"], None)
+
     with tempfile.TemporaryDirectory() as folder:
-        files = [Path(folder, f"newcomer-{number}.id") for number in range(count)]
         start_s = time.monotonic()
-        await asyncio.gather(*(enroll_by_token(token, file, ["greeter"], None) for file in files))
+        await asyncio.gather(*(enroll(Path(folder, f"newcomer-{number}.id")) for number in range(count)))
         return time.monotonic() - start_s
 
 
 if __name__ == "__main__":
-    print(asyncio.run(enroll_all_at_once(JoinToken.decode(os.environ["AGENTBUS_JOIN"]), int(sys.argv[1]))))
+    print(asyncio.run(enroll_all(JoinToken.decode(os.environ["AGENTBUS_JOIN"]), int(sys.argv[1]))))

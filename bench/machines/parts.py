@@ -80,11 +80,13 @@ def blackout(market: Market) -> Iterator[Figure]:
 
 
 def admissions(market: Market) -> Iterator[Figure]:
-    """100 newcomers join with the token, each on its own connection."""
+    """100 newcomers join with the token, ten at a time, while the riders pause."""
     market.wait("all replicas to be current", market.replicas_are_current)
+    market.settle()
     command = f'AGENTBUS_JOIN="$TOKEN" python -m bench.machines.newcomers {NEWCOMERS}'
     duration_s = float(market.machines.run(OPERATOR, command).splitlines()[-1])
     yield Figure("admissions per second", NEWCOMERS / duration_s, at_least=10)
+    market.order_rides()
 
 
 def _start_again(market: Market, *hosts: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 
-from agentbus import AgentBusError, Context, Node
+from agentbus import AgentBusError, Node
 
 from .agents import Fare, Ride
 
@@ -27,7 +27,7 @@ class Riders:
         self.fares: list[Fare] = []
         self.failed = 0
 
-    async def ride(self, node: Node | Context) -> None:
+    async def ride(self, node: Node) -> None:
         """Order rides from the dispatcher. The last ride is completed before this method returns."""
         rng = random.Random(1)
         while self.ordering:
