@@ -122,6 +122,7 @@ nav:
       - guides/alerts.md
       - guides/dashboard.md
       - guides/operating-a-realm.md
+      - guides/backup.md
       - guides/sites.md
       - upgrading.md
       - SECURITY.md
