@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import urlsplit
 
 from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from ..messaging._realm_streams import realm_streams
@@ -30,11 +31,15 @@ SILENT_S = 15.0
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """A server. Its version is empty if the server did not answer."""
+    """A server. Its version is empty if the server did not answer, and its host is known only with identities."""
 
     name: str
     online: bool
     version: str = ""
+    host: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name} on {self.host}" if self.host else self.name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +53,7 @@ class StreamStatus:
         servers: The servers that hold a replica.
         offline: Those of `servers` that are offline.
         lag: The number of operations by which the slowest replica that is online is behind the leader.
+        behind: The servers that are online, but whose replica is not current.
     """
 
     name: str
@@ -59,6 +65,7 @@ class StreamStatus:
     servers: tuple[str, ...] = ()
     offline: tuple[str, ...] = ()
     lag: int = 0
+    behind: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +80,17 @@ class ClusterState:
     def offline(self) -> set[str]:
         """The names of the servers that do not answer, or that hold a replica which is offline."""
         return {each.name for each in self.servers if not each.online}.union(*(each.offline for each in self.streams))
+
+    @property
+    def outages(self) -> list[str]:
+        """One sentence with a remedy for each server in `offline`."""
+        return [
+            f"Server {each} runs, but its replicas do not answer yet. If this lasts, check its links and its log."
+            if each.online
+            else f"Server {each} is offline. Start it."
+            for each in self.servers
+            if each.name in self.offline
+        ]
 
     @property
     def wanted_replicas(self) -> int:
@@ -177,6 +195,7 @@ def _stream_status(info: Mapping[str, Any], own_server: str, offline_servers: Co
         servers=tuple(sorted({leader, *(each["name"] for each in followers)} - {""})),
         offline=tuple(offline),
         lag=max((each.get("lag", 0) for each in followers if each["name"] not in offline), default=0),
+        behind=tuple(each["name"] for each in followers if not each.get("current") and each["name"] not in offline),
     )
 
 
@@ -185,7 +204,12 @@ async def _try_addresses(transport: NatsTransport, names: Mapping[str, str], tim
     urls = transport.url.split(",")
     greetings = await asyncio.gather(*(transport.server_info(url, timeout_s=timeout_s) for url in urls))
     return [
-        ServerStatus(info["server_name"], True, info["version"]) if info else ServerStatus(names.get(url, url), False)
+        ServerStatus(
+            name=info["server_name"] if info else names.get(url, url),
+            online=bool(info),
+            version=info["version"] if info else "",
+            host=urlsplit(url).hostname or "",
+        )
         for url, info in zip(urls, greetings, strict=True)
     ]
 

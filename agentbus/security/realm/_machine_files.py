@@ -34,6 +34,8 @@ MACHINE_ROLES = ("agent", "enroller", "joiner", "observer")
 """The roles whose signing keys the machines of a new realm hold."""
 PREVIOUS_KEY = "roles/enroller.previous.nk"
 CERTIFICATE, KEY = "machine.pem", "machine.key"
+TAG = "agentbus-file:"
+"""The start of the server tag that identifies the version of a machine file."""
 _PATH = re.compile(r"(?:[a-z]+/)*[a-z]+(?:\.[a-z]+)+")
 _REMEDY = "Copy the file again from the realm's folder, where agentbus realm init has written it"
 
@@ -105,7 +107,16 @@ def write_machine_files(folder: Path, state: RealmState) -> None:
                 "on one line of the form `name: JSON`, as agentbus realm init has written it."
             ) from None
         own = {"server.conf": config, "ca.pem": state.public.ca, CERTIFICATE: certificate, KEY: key}
-        MachineFile(number=number, files={**common, **own}).save(folder / name)
+        files = {**common, **own}
+        files["server.conf"] = server_files.with_tag(config, _version_tag(files, servers.config(number), pins[1:]))
+        MachineFile(number=number, files=files).save(folder / name)
+
+
+def _version_tag(files: Mapping[str, str], settings: str, pins: Sequence[str]) -> str:
+    """Return a server tag that changes whenever the file must be copied again. `doctor` compares it."""
+    # The other files reach a machine over the bus. Join tokens work without the current join key.
+    copied = {name: text for name, text in files.items() if name.endswith((".nk", KEY, CERTIFICATE, DEMANDS))}
+    return TAG + sha256(json.dumps([settings, pins, copied], sort_keys=True).encode()).hexdigest()[:16]
 
 
 def _certificate(folder: Path, state: RealmState, number: int) -> tuple[str, str]:

@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import ConfigurationError
-from ...messaging._site_server_config import join_address
+from ...messaging._site_server_config import join_address, split_address
 from .._credentials import Credentials, FormerIssuer, RealmFile, read_secret, write_secret
 from .._enrolment_model import Token
 from .._nkeys import KeyPair, Kind, key_of, public_nkey
@@ -315,11 +315,14 @@ class RealmFolder:
         return read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this command")
 
     def _move(self, hosts: Sequence[str], now_s: int) -> None:
-        """Changes the names by which members, and the servers of a cluster, reach the servers."""
+        """Changes the names by which members, sites and the servers of a cluster reach the servers."""
         each = hosts_of_servers(hosts, self.state.servers)
         with self.exclusive():
             urls = self._servers.set_hosts(each, self.public.urls)
-            self.write(replace(self.state, public=replace(self.public, urls=urls)), now_s)
+            renamed = dict(zip(map(host_of, self.public.urls), each, strict=True))
+            addresses = map(split_address, self.state.uplinks)
+            uplinks = tuple(join_address(renamed.get(host, host), port) for host, port in addresses)
+            self.write(replace(self.state, uplinks=uplinks, public=replace(self.public, urls=urls)), now_s)
 
     def check_growth(self, servers: int, hosts: Sequence[str]) -> None:
         """Raises `ConfigurationError` if `grow` cannot be run with these arguments."""

@@ -225,6 +225,17 @@ def for_machine(text: str, address: str, pins: Sequence[str]) -> str:
     return _replaced(text, changed).replace(f"include '../{ACCOUNTS}'", f"include '{ACCOUNTS}'")
 
 
+def with_tag(text: str, tag: str) -> str:
+    """Add a tag, which the server reports in its status."""
+    return _replaced(text, {"server_tags": [*tags_of(text), tag]})
+
+
+def tags_of(text: str) -> list[str]:
+    """Return the tags in a configuration."""
+    tags = _settings(text).get("server_tags", [])
+    return [tags] if isinstance(tags, str) else tags
+
+
 def needs_restart(old: str, new: str) -> bool:
     """Return whether two configurations differ in settings that a running nats-server cannot reload."""
 

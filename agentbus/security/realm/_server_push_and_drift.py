@@ -27,8 +27,9 @@ from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
 from ._identity_issuer import Wanted, issue
 from ._jwt import decode, revocations
-from ._machine_files import CERTIFICATE
+from ._machine_files import TAG, MachineFile
 from ._operator_folder import RealmFolder
+from ._server_folders import host_of
 
 OPERATOR_NODE = "operator"
 QUIET_S = 2.0
@@ -262,7 +263,11 @@ async def server_drift(realm: RealmFolder, now_s: int, timeout_s: float) -> list
     subjects = ["$SYS.REQ.SERVER.PING.VARZ", *(f"$SYS.REQ.ACCOUNT.{account}.INFO" for account in accounts)]
     settings, users, streams = await ask_servers(realm, subjects, now_s, timeout_s)
     wanted_users, wanted_streams = decode(realm.account_jwt(now_s)), decode(realm.streams_jwt(now_s))
-    found = [Drift("server", f"Server {name} does not answer.", "Start it.") for name in untold(realm, [*settings])]
+    hosts = {f"{realm.public.realm}-{number}": host_of(url) for number, url in enumerate(realm.public.urls, 1)}
+    found = [
+        Drift("server", f"Server {name} does not answer.", f"Start it on {hosts[name]}.")
+        for name in untold(realm, [*settings])
+    ]
     for name in sorted(settings):
         found += _settings_drift(realm, name, settings[name])
         if jwt := users.get(name, {}).get("jwt"):
@@ -304,17 +309,18 @@ def _settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any])
     number = server.rpartition("-")[2]
     if not number.isdecimal() or not 1 <= int(number) <= realm.state.servers:
         return  # An administrator has added or renamed this server.
+    if realm.state.machines and (tags := {tag for tag in running.get("tags", ()) if tag.startswith(TAG)}):
+        file = realm.folder / realm.state.machines[int(number) - 1]
+        if not tags <= {*server_files.tags_of(MachineFile.load(file).files["server.conf"])}:
+            yield Drift(
+                "server", f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."
+            )
+        return
     path = realm.server(int(number)) / "server.conf"
     changed = server_files.differing_limits(read_secret(path, "create one with agentbus realm init"), running)
     until = running.get("tls_cert_not_after")
-    certificates = [realm.certificate]
-    if realm.state.machines:
-        certificates.append(read_secret(path.with_name(CERTIFICATE), "run agentbus realm push"))
-    if until and datetime.fromisoformat(until) not in map(end_of, certificates):
+    if until and datetime.fromisoformat(until) != end_of(realm.certificate):
         changed.append("certificate")
     if changed:
         problem = f"Server {server} runs with settings that differ from its files: {', '.join(changed)}."
-        remedy = f"Restart it with the present files of {realm.folder / 'servers'}."
-        if realm.state.machines:
-            remedy = f"Run agentbus realm push, and copy {realm.state.machines[int(number) - 1]} to its machine again."
-        yield Drift("server", problem, remedy)
+        yield Drift("server", problem, f"Restart it with the present files of {realm.folder / 'servers'}.")

@@ -109,6 +109,13 @@ def renew_site_certificates(realm: RealmFolder, now_s: int) -> None:
         _write_files(realm.folder / "sites" / name, _certificate_files(realm, site, now_s))
 
 
+def rewrite_site_configs(realm: RealmFolder, now_s: int) -> None:
+    """Write the hub's current addresses into the folder of each site. Raises `ConfigurationError`."""
+    for name, site in realm.state.sites.items():
+        pair = KeyPair.load(realm.folder / "offline" / f"site-{name}.nk")
+        _write_files(realm.folder / "sites" / name, _server_files(realm, name, site, pair, now_s))
+
+
 def _certificate_files(realm: RealmFolder, site: SiteRecord, now_s: int) -> dict[str, str]:
     hosts = list(dict.fromkeys([*site.hosts, "localhost", "127.0.0.1"]))
     now = datetime.fromtimestamp(now_s, UTC)

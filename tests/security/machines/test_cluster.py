@@ -7,9 +7,12 @@ import pytest
 
 from agentbus.errors import Busy
 from agentbus.security import KeyPair
-from agentbus.security.realm._server_push_and_drift import ask_servers
+from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
+from agentbus.security.realm._site_folders import make_hub
+from tests.cli.commands import agentbus
+from tests.nats_server import free_port
 
-from .fleet import Fleet, eventually, now
+from .fleet import DAY_S, Fleet, eventually, now
 
 pytestmark = pytest.mark.slow
 
@@ -48,3 +51,20 @@ async def test_machine_restarts_its_server_and_a_changed_file_locks_out_a_stolen
         fleet.copy_file(1)
         fleet.copy_file(2)
         await eventually(lambda: peers("plant-1"), lambda count: count == 1)
+
+
+async def test_doctor_finds_an_outdated_machine_file_and_the_copy_makes_a_hub(fleet):
+    async def problems():
+        return [drift.problem for drift in await server_drift(fleet.realm, now(), 5.0)]
+
+    await fleet.admitted("member")
+    fleet.realm.renew(now())
+    assert await problems() == []
+    make_hub(fleet.realm, f"127.0.0.1:{free_port()}", now())
+    assert "Server plant-1 runs an outdated machine file." in await problems()
+    fleet.copy_file()
+    await eventually(problems, lambda found: found == [])
+    folder = str(fleet.realm.folder)
+    added = await agentbus("site", "add", folder, "north", f"--port={free_port()}", "--alone=2d")
+    assert (added.status, added.err) == (0, "")
+    assert (await fleet.admitted("later")).realm.sites == {"north": 2 * DAY_S}

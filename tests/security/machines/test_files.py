@@ -20,6 +20,7 @@ from agentbus.security.realm._operator_records import local_replica
 from agentbus.security.realm._record_files import read_records
 from agentbus.security.realm._register_records import BY_HAND, NODE, REALM_KEY, NodeRecord, opened, signed
 from agentbus.security.realm._server_config import _settings
+from agentbus.security.realm._site_folders import make_hub, write_site
 
 from .fleet import DAY_S, Fleet, now
 
@@ -196,3 +197,14 @@ def test_enroller_accepts_a_mapping_for_streams(tmp_path):
     for wrong in ({"max_byte": 1}, {"max_bytes": "1GiB"}, "big"):
         with pytest.raises(ConfigurationError, match=r"streams=.* is not valid.*max_bytes"):
             Enroller(realm.enroller, streams=wrong)
+
+
+def test_new_host_name_reaches_the_configuration_of_sites(three, capsys):
+    realm, _ = three
+    make_hub(realm, "a:7422", now())
+    write_site(realm, "north", now(), alone_s=60, hosts=[], listen="127.0.0.1", port=4222, hub="", buckets=[])
+    assert main(["realm", "renew", str(realm.folder), "--host=a", "--host=b2", "--host=c", "--no-push"]) == 0
+    assert "Copy the new server.conf and tls/" in capsys.readouterr().err
+    for remote in _settings((realm.folder / "sites/north/server.conf").read_text())["leafnodes"]["remotes"]:
+        assert remote["urls"] == ["tls://a:7422", "tls://b2:7422", "tls://c:7422"]
+    assert hosts_of(machine(realm, "b2").files["machine.pem"]) == ["b2"]

@@ -88,13 +88,17 @@ def execute(arguments: Namespace) -> int:
         servers, streams = [*map(asdict, state.servers)], [*map(asdict, state.streams)]
         record({"realm": realm, "servers": servers, "streams": streams, "problems": problems})
     else:
-        rows = [(each.name, "online" if each.online else "offline", each.version) for each in state.servers]
-        table(("SERVER", "STATE", "VERSION"), rows)
+        rows = [(each.name, "online" if each.online else "offline", each.version, each.host) for each in state.servers]
+        table(("SERVER", "STATE", "VERSION", "HOST"), rows)
         line("")
         columns = ("STREAM", "SIZE", "LIMIT", "REPLICAS", "LEADER", "OFFLINE", "LAG")
         table(columns, [*map(_row, state.streams)], numbers=("SIZE", "LIMIT", "REPLICAS", "LAG"))
         for problem in problems:
             note(problem)
+        if behind := ", ".join(sorted({name for stream in state.streams for name in stream.behind})):
+            note(f"Some replicas on {behind} are not current yet. Do not stop another server until they are.")
+        elif state.streams and not problems:
+            note("All servers are online, and all replicas are current.")
     if not state.streams and not state.error:
         note(f"The realm {realm} has no streams on these servers.")
     return 1 if problems else 0
@@ -127,7 +131,7 @@ def _row(stream: StreamStatus) -> tuple[str, ...]:
 
 def _problems(state: ClusterState, arguments: Namespace) -> list[str]:
     problems = [state.error] if state.error else []
-    problems += [f"Server {name} is offline. Start it." for name in sorted(state.offline)]
+    problems += state.outages
     problems += [f"Stream {each.name} is unavailable. Start its servers." for each in state.streams if not each.leader]
     if few := ", ".join(stream.name for stream in state.underreplicated):
         command = cluster_command(arguments, state.wanted_replicas)

@@ -233,7 +233,7 @@ def _renew(arguments: Namespace) -> int:
     from agentbus.security.realm._certificates import end_of
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import reload
-    from agentbus.security.realm._site_folders import renew_site_certificates
+    from agentbus.security.realm._site_folders import renew_site_certificates, rewrite_site_configs
 
     configure_logs("error")
     realm = RealmFolder(arguments.folder)
@@ -242,8 +242,12 @@ def _renew(arguments: Namespace) -> int:
     expired = end_of(realm.certificate).timestamp() <= now_s and not realm.state.machines
     until = realm.renew(now_s, arguments.host)
     renew_site_certificates(realm, now_s)
+    moved_sites = realm.state.uplinks != before.state.uplinks
+    if moved_sites:
+        rewrite_site_configs(realm, now_s)
     if realm.state.sites:
-        note(f"Copy the new tls/ folders in {realm.folder / 'sites'} to the sites, and restart their servers.")
+        files = "server.conf and tls/" if moved_sites else "tls/"
+        note(f"Copy the new {files} from each folder in {realm.folder / 'sites'} to its site, and restart its server.")
     if expired:  # No client can connect, so the servers cannot be asked to reload.
         note("The old certificate has expired. Restart the servers, or send SIGHUP to them.")
     told = [] if arguments.no_push or expired else asyncio.run(reload(before, now_s))

@@ -50,7 +50,6 @@ def init(arguments: Namespace) -> int:
                 f"the realm in {folder} has its own name and address. Leave out --realm, --listen and --port"
             )
         hub: SiteFolder = RealmSiteFolder.create(folder, arguments.hub)
-        note("If the realm's servers are running, restart them, so that they accept sites.")
     else:
         port = _checked_port(PORT if arguments.port is None else arguments.port)
         if port == split_address(arguments.hub)[1]:
@@ -87,9 +86,11 @@ async def add(arguments: Namespace) -> None:
                 f"{home} is written, but the hub does not copy the site's events yet, because it is not reachable "
                 f"({error}). The events wait at the site. Start the hub, and run: {again}"
             ) from None
-        note("The hub is not reachable. The realm's enroller adds the site when the hub and the enroller run.")
+        note(f"The hub has not added the site yet: {error}. An enroller adds the site when the hub runs.")
     if isinstance(hub, PlainSiteFolder):
         hub.write_site(name, options)
+    else:
+        await hub.share()
     told = {"site": name, "port": options["port"], "alone_s": options["alone_s"]}
     tell(arguments, {**told, "configuration": str(home / "server.conf")})
 
@@ -161,8 +162,8 @@ def _default_port(hub: SiteFolder) -> int:
 def _check_hub(transport: Transport) -> None:
     if site_of(transport) != HUB:
         raise NotConnected(
-            f"the server at {transport.url} does not run as the hub. Restart it with the configuration that agentbus "
-            "site init has written"
+            f"the server at {transport.url} does not run as the hub. Give it the configuration or the machine file "
+            "that agentbus site init has written"
         )
 
 

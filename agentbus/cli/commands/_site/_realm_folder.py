@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import asdict
@@ -15,6 +16,9 @@ from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._server_push_and_drift import connect_as, push, take_over
 from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
 from agentbus.transports._interface import Transport
+
+from ..._output import note
+from .._realm._server_sync import copy_machine_files, shared
 
 
 class RealmSiteFolder:
@@ -31,7 +35,11 @@ class RealmSiteFolder:
 
     @classmethod
     def create(cls, folder: Path, uplink: str) -> RealmSiteFolder:
-        make_hub(RealmFolder(folder), uplink, int(time()))
+        realm = RealmFolder(folder)
+        make_hub(realm, uplink, int(time()))
+        copy_machine_files(realm)
+        if not realm.state.machines:
+            note("If the realm's servers are running, restart them, so that they accept sites.")
         return cls(folder)
 
     @property
@@ -49,6 +57,11 @@ class RealmSiteFolder:
         now_s = int(time())
         await take_over(self._realm, now_s)
         await push(self._realm, remove_site(self._realm, name, now_s), now_s, streams=True)
+        await self.share()
+
+    async def share(self) -> None:
+        """Send the list of sites to the enrollers of a realm with machine files."""
+        await asyncio.to_thread(shared, self._realm, "The enrollers have not received the change")
 
     def connect(self, address: str, timeout_s: float) -> AbstractAsyncContextManager[Transport]:
         """Connect as an operator to a URL or to ``HOST:PORT``. The default is the hub."""
