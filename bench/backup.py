@@ -137,7 +137,7 @@ class Client:
 def new_realm(folder: Path) -> RealmFolder:
     buckets = {"checkpoints": ("{agent}.>", "padding.*"), "packed": (">",)}
     now_s, layout = int(time.time()), Layout(realm=REALM, buckets=buckets, escrows=("escrow",))
-    realm = create(folder / "realm", layout, now_s=now_s, servers=3, ports=free_ports(6))
+    realm = create(folder / "realm", layout, now_s=now_s, servers=3, ports=free_ports(6), machines=True)
     for name, agents in NODES.items():
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=name, role="agent", names=agents)
@@ -206,6 +206,7 @@ async def load(realm: RealmFolder, seconds: float) -> bool:
     before = {kind: len(names) for kind, names in client.acknowledged.items()}
     async with empty_servers(realm):
         await command("restore", realm)
+    async with RealmCluster(realm):  # The guide restarts the servers too.
         client.counting, till = True, Till()
         async with client_with_enroller(realm) as node:
             await client.repeat("event", node, 0.0, 500)  # They overtake the position of the singleton.
@@ -256,12 +257,14 @@ async def speed(realm: RealmFolder, megabytes: int) -> bool:
     copy_s = time.perf_counter() - began_s
     async with empty_servers(realm):
         restore_s = await command("restore", realm)
-        async with node_of(realm, "client") as node:
-            restored = (await node.transport.stream_state(f"KV_{REALM}_checkpoints")).messages
+        files = [(realm.server(number) / "jetstream").rglob("*.blk") for number in (1, 2, 3)]
+        smallest = min(sum(block.stat().st_size for block in blocks) for blocks in files)
+    async with RealmCluster(realm), node_of(realm, "client") as node:  # All servers were killed, and start again.
+        restored = (await node.transport.stream_state(f"KV_{REALM}_checkpoints", timeout_s=PATIENCE_S)).messages
     print(f"| {file.stat().st_size / 1e6:.0f} MB | seconds |\n|---|---|")
     print(f"| agentbus backup | {backup_s:.1f} |\n| agentbus restore | {restore_s:.1f} |\n| file copy | {copy_s:.2f} |")
-    print(f"\n{restored} of {stored} values were restored.")
-    return restored == stored
+    print(f"\n{restored} of {stored} values were restored. Each server had at least {smallest / 1e6:.0f} MB at once.")
+    return restored == stored and smallest >= stored * VALUE_BYTES
 
 
 def main() -> int:

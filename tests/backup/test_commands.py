@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import shutil
 import signal
 import time
@@ -26,7 +27,7 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
 from tests.backup.conftest import back_up, connected, restore, streams_of
-from tests.cli.commands import Ended, environment, finish, line, line_with, running, start
+from tests.cli.commands import ROOT, Ended, environment, finish, line, line_with, running, start
 from tests.messaging.test_sites import copying
 from tests.nats_server import free_port
 from tests.singletons.till import PlainTill, pay
@@ -72,7 +73,7 @@ async def test_both_commands_work_without_the_extra_security(agentbus, old, new,
         assert (ended.status, error in ended.err) == (1, True), ended.err
 
 
-async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file):
+async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file, tmp_path):
     async def handle(url, numbers):
         async with Node(url, realm=realm, agents={"till": (till := PlainTill())}) as node:
             await until(lambda: till.numbers == [*range(numbers[0])])
@@ -83,8 +84,11 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
 
     await handle(old.url, [0, 1])
     await back_up(old.url, realm, file)
-    async with Cluster() as cluster:
+    async with Cluster(folder=tmp_path) as cluster:
         await restore(cluster.url, file)
+        for server in range(3):  # The leader reports its followers as current before they have the data.
+            blocks = (tmp_path / f"server-{server}").rglob("streams/*_log/msgs/*.blk")
+            assert sum(block.stat().st_size for block in blocks) > 0
         assert {each["config"]["num_replicas"] for each in (await streams_of(cluster.url, realm)).values()} == {3}
         async with connected(cluster.url) as transport:
             consumers = (await call(transport, f"CONSUMER.LIST.agentbus_{realm}_log"))["consumers"]
@@ -155,6 +159,11 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
             assert len(await (await Bucket.open(node.transport, "checkpoints", realm="plant")).keys()) == 20
 
 
+def command_in_guide(name):
+    guide = (ROOT / "docs" / "guides" / "backup.md").read_text()
+    return re.search(rf"agentbus ({name} prod.backup [^`\n]+)", guide)[1].split()
+
+
 async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(agentbus, tmp_path):
     async def run(*words, status=0):
         ended = await agentbus(*words)
@@ -179,10 +188,10 @@ async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(ag
     async with machine("old"):
         await run("identity", "new", "first.id")
         await run("identity", "enroll", "first.id", "--token", "token", "--joiner", "prod/joiner.id")
-        await run("backup", "prod.backup", "--realm-dir", "prod")
+        await run(*command_in_guide("backup"))
     await run("identity", "revoke", "first.id", "--realm-dir", "prod", "--no-push")
     async with machine("new", "--no-enroller"):
-        await run("restore", "prod.backup", "--realm-dir", "prod")
+        await run(*command_in_guide("restore"))
         realm = RealmFolder(tmp_path / "prod")
         register = await read_register(realm, int(time.time()))
         async with connect_as(realm, "operator", int(time.time()), 10) as transport:

@@ -92,8 +92,12 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
     for stream in todo.streams:
         with progress(stream.name, stream.state["bytes"]) as advance:
             configs.append(await _stage(transport, backup, stream, replicas, advance))
-    for config in configs:  # Wait only now, because the servers replicate while other streams are restored.
-        await until_replicated(transport, config["name"])
+    for stream in todo.streams:  # Wait only now, because the servers replicate while other streams are restored.
+        await until_replicated(transport, stream.name)
+        if any(backup.changes(stream)):
+            end = (await call(transport, f"STREAM.INFO.{stream.name}"))["state"]["last_seq"]
+            await _replay(transport, _staging(backup, stream.name), _without_gaps(backup.changes(stream), end))
+            await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
     for config in configs:
         await call(transport, f"STREAM.UPDATE.{config['name']}", config)
 
@@ -121,7 +125,7 @@ async def _stage(
     replicas: int | None,
     advance: Callable[[int], None],
 ) -> Json:
-    """Restore one stream under its staging subject, and return its final configuration."""
+    """Restore the snapshot of a stream under its staging subject, and return its final configuration."""
 
     async def chunks() -> AsyncIterator[bytes]:
         for chunk in backup.chunks(stream):
@@ -139,10 +143,6 @@ async def _stage(
     end = (await restore_snapshot(transport, config | staging, stream.state, chunks()))["last_seq"]
     if stream.name == f"agentbus_{realm}_log":
         config["metadata"] = with_mark(metadata, end, backup.ended_s)
-    if any(change.sequence > end for change in backup.changes(stream)):
-        await until_replicated(transport, stream.name)
-        await _replay(transport, prefix, _without_gaps(backup.changes(stream), end))
-        await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
     return config
 
 

@@ -11,9 +11,8 @@ import asyncio
 import json
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Generator, Mapping
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from itertools import count
-from math import inf
 from typing import Any, TypeAlias
 
 from ...errors import NotConnected, StorageFailed, Unauthorized
@@ -184,25 +183,47 @@ async def restore_snapshot(transport: NatsTransport, config: Json, state: Json, 
 
 
 async def until_replicated(transport: NatsTransport, name: str) -> None:
-    """Wait until each server has its copy of a stream and of its durable consumers. Raises `StorageFailed`."""
-    time, lag, deadline = asyncio.get_running_loop().time, inf, inf
-    while True:
+    """Wait until each server has its copy of a restored stream and of its durable consumers. Raises `StorageFailed`.
+
+    For several seconds after a restore, the leader reports replicas as current although they are still empty. If the
+    servers were stopped then, an empty replica could become the leader. Each server is therefore asked directly.
+    """
+    time = asyncio.get_running_loop().time
+    ends: dict[str, int] = {}  # the last sequence number of each server
+    deadline, last_lag = time() + READY_S, 0
+    while time() < deadline:
         stream = await call(transport, f"STREAM.INFO.{name}")
-        if stream["config"]["num_replicas"] == 1:
+        replicas, last = stream["config"]["num_replicas"], stream["state"]["last_seq"]
+        if replicas == 1:
             return
-        if _is_replicated(stream):
-            consumers = await list_all(transport, f"CONSUMER.LIST.{name}", "consumers")
-            if all(_is_replicated(each) for each in consumers if each["config"].get("durable_name")):
-                return
-        remaining = sum(each.get("lag", 0) for each in stream.get("cluster", {}).get("replicas") or ())
-        if remaining < lag:  # A large stream may take any time, as long as it makes progress.
-            lag, deadline = remaining, time() + READY_S
-        if time() >= deadline:
-            raise StorageFailed(f"stream {name!r}: not all servers have their copy after {READY_S:g} s")
-        await asyncio.sleep(0.1)
+        if _is_current(stream):
+            server, end = await _end_of_any_replica(transport, name) if last else ("", 0)
+            if end > ends.get(server, 0):  # A large stream may take any time, as long as it makes progress.
+                ends[server], deadline = end, time() + READY_S
+            if not last or sum(end >= last for end in ends.values()) >= replicas:
+                consumers = await list_all(transport, f"CONSUMER.LIST.{name}", "consumers")
+                if all(_is_current(each) for each in consumers if each["config"].get("durable_name")):
+                    return
+        elif (lag := sum(each.get("lag", 0) for each in stream.get("cluster", {}).get("replicas") or ())) != last_lag:
+            deadline, last_lag = time() + READY_S, lag
+        await asyncio.sleep(AGAIN_S)
+    raise StorageFailed(f"stream {name!r}: not all servers have their copy after {READY_S:g} s. Start all servers.")
 
 
-def _is_replicated(info: Json) -> bool:
+async def _end_of_any_replica(transport: NatsTransport, name: str) -> tuple[str, int]:
+    """Return a random server of a stream, and the last sequence number that it has stored.
+
+    A cluster places a consumer with one replica on a random server, where it starts at the end of the local copy.
+    """
+    consumer = f"{name}.{secrets.token_hex(8)}"
+    config = {"deliver_policy": "new", "ack_policy": "explicit", "num_replicas": 1, "mem_storage": True}
+    created = await call(transport, f"CONSUMER.CREATE.{consumer}", {"stream_name": name, "config": config})
+    with suppress(ApiError):  # The server also deletes an unused consumer by itself.
+        await call(transport, f"CONSUMER.DELETE.{consumer}")
+    return created["cluster"]["leader"], created["delivered"]["stream_seq"]
+
+
+def _is_current(info: Json) -> bool:
     cluster: Json = info.get("cluster") or {}
     replicas: list[Json] = cluster.get("replicas") or []
     return bool(cluster.get("leader")) and all(each.get("current") and not each.get("lag") for each in replicas)
