@@ -24,6 +24,7 @@ from agentbus.security.realm._jwt import decode
 from agentbus.security.realm._operator_records import local_replica, read_register
 from agentbus.security.realm._server_push_and_drift import _link, ask_servers, connect_as
 from agentbus.storage import Bucket
+from agentbus.storage._backup import _saving
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
 from tests.backup.conftest import back_up, connected, restore, streams_of
@@ -73,7 +74,7 @@ async def test_both_commands_work_without_the_extra_security(agentbus, old, new,
         assert (ended.status, error in ended.err) == (1, True), ended.err
 
 
-async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file, tmp_path):
+async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file, tmp_path, monkeypatch):
     async def handle(url, numbers):
         async with Node(url, realm=realm, agents={"till": (till := PlainTill())}) as node:
             await until(lambda: till.numbers == [*range(numbers[0])])
@@ -83,12 +84,24 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
             await pay(node, numbers[1:])
 
     await handle(old.url, [0, 1])
-    await back_up(old.url, realm, file)
+    async with connected(old.url) as transport:
+        bucket, save_changes = await Bucket.open(transport, "things", realm=realm), _saving._save_changes
+
+        async def change_first(*arguments):
+            await bucket.put("key", b"changed during the backup")
+            return await save_changes(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(_saving, "_save_changes", change_first)
+            await back_up(old.url, realm, file)
     async with Cluster(folder=tmp_path) as cluster:
         await restore(cluster.url, file)
         for server in range(3):  # The leader reports its followers as current before they have the data.
             blocks = (tmp_path / f"server-{server}").rglob("streams/*_log/msgs/*.blk")
             assert sum(block.stat().st_size for block in blocks) > 0
+            await cluster.elect(bucket.stream, server)
+            async with connected(cluster.url) as transport:
+                assert [*await (await Bucket.open(transport, "things", realm=realm)).keys()] == ["key"]
         assert {each["config"]["num_replicas"] for each in (await streams_of(cluster.url, realm)).values()} == {3}
         async with connected(cluster.url) as transport:
             consumers = (await call(transport, f"CONSUMER.LIST.agentbus_{realm}_log"))["consumers"]

@@ -92,12 +92,8 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
     for stream in todo.streams:
         with progress(stream.name, stream.state["bytes"]) as advance:
             configs.append(await _stage(transport, backup, stream, replicas, advance))
-    for stream in todo.streams:  # Wait only now, because the servers replicate while other streams are restored.
-        await until_replicated(transport, stream.name)
-        if any(backup.changes(stream)):
-            end = (await call(transport, f"STREAM.INFO.{stream.name}"))["state"]["last_seq"]
-            await _replay(transport, _staging(backup, stream.name), _without_gaps(backup.changes(stream), end))
-            await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
+    for first in range(0, len(configs), 16):  # Wait only now, because the servers replicate in the background.
+        await asyncio.gather(*(until_replicated(transport, config["name"]) for config in configs[first : first + 16]))
     for config in configs:
         await call(transport, f"STREAM.UPDATE.{config['name']}", config)
 
@@ -125,7 +121,7 @@ async def _stage(
     replicas: int | None,
     advance: Callable[[int], None],
 ) -> Json:
-    """Restore the snapshot of a stream under its staging subject, and return its final configuration."""
+    """Restore one stream under its staging subject, and return its final configuration."""
 
     async def chunks() -> AsyncIterator[bytes]:
         for chunk in backup.chunks(stream):
@@ -140,10 +136,28 @@ async def _stage(
         config["first_seq"] = first_outbox_sequence()
         await call(transport, f"STREAM.CREATE.{stream.name}", config | staging)
         return config
-    end = (await restore_snapshot(transport, config | staging, stream.state, chunks()))["last_seq"]
+    # The stream starts with one replica. Other replicas would apply the subject transform themselves, and could do so
+    # too late, for example when they repeat their last writes after a crash.
+    state = await restore_snapshot(transport, config | staging | {"num_replicas": 1}, stream.state, chunks())
+    end = state["last_seq"]
+    if any(backup.changes(stream)):
+        await call(transport, f"STREAM.INFO.{stream.name}")  # This waits for the stream's leader.
+        await _replay(transport, prefix, _without_gaps(backup.changes(stream), end))
+        await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
+    if config["num_replicas"] > 1:
+        await _until_consumers_listed(transport, stream.name, state["consumer_count"])
+        await call(transport, f"STREAM.UPDATE.{stream.name}", config | staging)
     if stream.name == f"agentbus_{realm}_log":
         config["metadata"] = with_mark(metadata, end, backup.ended_s)
     return config
+
+
+async def _until_consumers_listed(transport: NatsTransport, name: str, count: int) -> None:
+    """Wait until the cluster knows a restored stream's consumers, so that they get more replicas with the stream."""
+    for _ in range(50):  # A temporary consumer may have expired already.
+        if (await call(transport, f"CONSUMER.NAMES.{name}"))["total"] >= count:
+            return
+        await asyncio.sleep(0.1)
 
 
 def _without_gaps(changes: Iterator[Change], last: int) -> Iterator[Change]:

@@ -196,13 +196,13 @@ async def until_replicated(transport: NatsTransport, name: str) -> None:
         replicas, last = stream["config"]["num_replicas"], stream["state"]["last_seq"]
         if replicas == 1:
             return
-        if _is_current(stream):
+        if _is_current(stream, replicas):
             server, end = await _end_of_any_replica(transport, name) if last else ("", 0)
             if end > ends.get(server, 0):  # A large stream may take any time, as long as it makes progress.
                 ends[server], deadline = end, time() + READY_S
             if not last or sum(end >= last for end in ends.values()) >= replicas:
                 consumers = await list_all(transport, f"CONSUMER.LIST.{name}", "consumers")
-                if all(_is_current(each) for each in consumers if each["config"].get("durable_name")):
+                if all(_is_current(each, replicas) for each in consumers if each["config"].get("durable_name")):
                     return
         elif (lag := sum(each.get("lag", 0) for each in stream.get("cluster", {}).get("replicas") or ())) != last_lag:
             deadline, last_lag = time() + READY_S, lag
@@ -223,7 +223,10 @@ async def _end_of_any_replica(transport: NatsTransport, name: str) -> tuple[str,
     return created["cluster"]["leader"], created["delivered"]["stream_seq"]
 
 
-def _is_current(info: Json) -> bool:
+def _is_current(info: Json, stream_replicas: int) -> bool:
+    """Return whether the leader of a stream or a consumer reports all its replicas as current."""
     cluster: Json = info.get("cluster") or {}
-    replicas: list[Json] = cluster.get("replicas") or []
-    return bool(cluster.get("leader")) and all(each.get("current") and not each.get("lag") for each in replicas)
+    followers: list[Json] = cluster.get("replicas") or []
+    current = sum(bool(each.get("current")) and not each.get("lag") for each in followers)
+    wanted = info["config"].get("num_replicas") or stream_replicas
+    return bool(cluster.get("leader")) and not cluster.get("desired") and current + 1 >= wanted
