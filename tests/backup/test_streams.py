@@ -21,7 +21,7 @@ from agentbus.runtime._stream_reader import StreamPosition, StreamReader
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
 from agentbus.storage._backup import _restoring, _saving
-from agentbus.storage._backup._file import BackupWriter, Origin, atomic_file, open_backup
+from agentbus.storage._backup._file import BackupOrigin, BackupWriter, atomic_file, open_backup
 from agentbus.transports.nats._snapshots import call
 from tests.backup.conftest import back_up, connected, quiet, restore, streams_of
 from tests.singletons.till import Till, booked, pay
@@ -230,14 +230,14 @@ async def test_a_repeated_restore_never_deletes_what_a_node_has_stored_meanwhile
 )
 async def test_a_restore_refuses_servers_that_do_not_fit(new, realm, file, origin, error):
     with atomic_file(file) as output:
-        BackupWriter(output, Origin(realm, "", "", "2.14.0", False)._replace(**origin)).finish(0.0)
+        BackupWriter(output, BackupOrigin(realm, "", "", "2.14.0", False)._replace(**origin)).finish(0.0)
     with pytest.raises(ConfigurationError, match=error):
         await restore(new.url, file)
 
 
 def test_a_file_with_any_changed_or_missing_byte_is_refused(file):
     with atomic_file(file) as output:
-        writer = BackupWriter(output, Origin("r", "", "", "2.14.0", False))
+        writer = BackupWriter(output, BackupOrigin("r", "", "", "2.14.0", False))
         with suppress(Interrupted), writer.all_or_nothing():
             writer.chunk(b"of a failed attempt")
             raise Interrupted

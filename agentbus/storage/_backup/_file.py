@@ -2,10 +2,10 @@
 
 A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A record has a kind, a length and a body::
 
-    O   the `Origin` as JSON; the first record
+    O   the `BackupOrigin` as JSON; the first record
     S   a stream's configuration and state as JSON; it is followed by the stream's C and M records
     C   a chunk of the stream's snapshot
-    M   a `Change`, which was stored while the snapshot was taken: one line of JSON, and then the payload
+    M   a `SavedMessage`, which was stored while the snapshot was taken: one line of JSON, and then the payload
     E   the servers' time at the end of the backup; the last record
 """
 
@@ -31,7 +31,7 @@ _DIGEST_BYTES = 32
 _BLOCK = 1 << 20
 
 
-class Origin(NamedTuple):
+class BackupOrigin(NamedTuple):
     """Where a backup was taken.
 
     Attributes:
@@ -46,7 +46,7 @@ class Origin(NamedTuple):
     clustered: bool
 
 
-class Change(NamedTuple):
+class SavedMessage(NamedTuple):
     """A stored message, with the headers of the broker."""
 
     sequence: int
@@ -72,7 +72,7 @@ class SavedStream:
 class BackupWriter:
     """Appends records to a new file."""
 
-    def __init__(self, file: BinaryIO, origin: Origin) -> None:
+    def __init__(self, file: BinaryIO, origin: BackupOrigin) -> None:
         self._file, self._hash = file, hashlib.sha256(MAGIC)
         file.write(MAGIC)
         self._record(b"O", json.dumps(origin._asdict()).encode())
@@ -95,7 +95,7 @@ class BackupWriter:
     def chunk(self, chunk: bytes) -> None:
         self._record(b"C", chunk)
 
-    def change(self, change: Change) -> None:
+    def change(self, change: SavedMessage) -> None:
         self._record(b"M", b"%b\n%b" % (json.dumps(change[:-1]).encode(), change.body))
 
     def finish(self, ended_s: float) -> None:
@@ -153,7 +153,7 @@ class BackupReader:
         self.streams: list[SavedStream] = []
         for kind, body in self._records(len(MAGIC), b"OSE"):
             if kind == b"O":
-                self.origin = Origin(**json.loads(body))
+                self.origin = BackupOrigin(**json.loads(body))
             elif kind == b"S":
                 config, state = json.loads(body)
                 self.streams.append(SavedStream(config, state, file.tell()))
@@ -163,11 +163,11 @@ class BackupReader:
     def chunks(self, stream: SavedStream) -> Iterator[bytes]:
         return (body for _, body in self._records(stream.offset, b"C", until=b"S"))
 
-    def changes(self, stream: SavedStream) -> Iterator[Change]:
+    def changes(self, stream: SavedStream) -> Iterator[SavedMessage]:
         for _, record in self._records(stream.offset, b"M", until=b"S"):
             head, _, body = record.partition(b"\n")
             sequence, time_s, subject, headers = json.loads(head)
-            yield Change(sequence, time_s, subject, headers, body)
+            yield SavedMessage(sequence, time_s, subject, headers, body)
 
     def _records(self, offset: int, kinds: bytes, until: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         while offset < self._end:

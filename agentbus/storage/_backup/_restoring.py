@@ -25,7 +25,7 @@ from ...messaging._site_streams import first_outbox_sequence
 from ...transports._stream_specs import MESSAGE_ID, TTL
 from ...transports.nats._snapshots import Json, call, list_streams, request, restore_snapshot, until_replicated
 from ...transports.nats._transport import NatsTransport
-from ._file import BackupReader, Change, SavedStream
+from ._file import BackupReader, SavedMessage, SavedStream
 from ._saving import Progress, is_outbox
 
 RESTORING = "agentbus-restoring"
@@ -130,7 +130,7 @@ async def _stage(
 
     realm, prefix = backup.origin.realm, _staging(backup, stream.name)
     metadata = {**stream.config.get("metadata", {}), RESTORING: backup.id}
-    config = {**stream.config, "num_replicas": replicas or stream.config["num_replicas"], "metadata": metadata}
+    config: Json = {**stream.config, "num_replicas": replicas or stream.config["num_replicas"], "metadata": metadata}
     staging = {"subjects": [prefix + ">"], "subject_transform": {"src": prefix + ">", "dest": ">"}, "sources": None}
     if is_outbox(realm, stream.name):
         config["first_seq"] = first_outbox_sequence()
@@ -160,22 +160,22 @@ async def _until_consumers_listed(transport: NatsTransport, name: str, count: in
         await asyncio.sleep(0.1)
 
 
-def _without_gaps(changes: Iterator[Change], last: int) -> Iterator[Change]:
+def _without_gaps(changes: Iterator[SavedMessage], last: int) -> Iterator[SavedMessage]:
     """Yield a message for each sequence number after `last`, because revisions and fencing tokens must not change."""
     for change in changes:
         if change.sequence > last:
-            yield from (Change(sequence, 0.0, GAP, {}, b"") for sequence in range(last + 1, change.sequence))
+            yield from (SavedMessage(sequence, 0.0, GAP, {}, b"") for sequence in range(last + 1, change.sequence))
             yield change
             last = change.sequence
 
 
-async def _replay(transport: NatsTransport, prefix: str, changes: Iterator[Change]) -> None:
-    async def store(change: Change) -> None:
+async def _replay(transport: NatsTransport, prefix: str, changes: Iterator[SavedMessage]) -> None:
+    async def store(change: SavedMessage) -> None:
         reply = await request(transport, prefix + change.subject, change.body, headers=_replay_headers(change))
         if reply.get("seq") != change.sequence:
             raise StorageFailed(f"{change.subject} was not restored at its revision. Run the restore again.")
 
-    batch, size = list[Change](), 0
+    batch, size = list[SavedMessage](), 0
     for change in changes:
         batch.append(change)
         size += len(change.body)
@@ -185,7 +185,7 @@ async def _replay(transport: NatsTransport, prefix: str, changes: Iterator[Chang
     await asyncio.gather(*map(store, batch))
 
 
-def _replay_headers(change: Change) -> dict[str, str]:
+def _replay_headers(change: SavedMessage) -> dict[str, str]:
     """Remove the conditions of the original write, and keep the time at which the message expires."""
     conditions = ("Nats-Expected-", "Nats-Batch-", MESSAGE_ID)
     headers = {name: value for name, value in change.headers.items() if not name.startswith(conditions)}

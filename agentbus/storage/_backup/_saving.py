@@ -29,7 +29,7 @@ from ...transports.nats._ordered_consumer import delivery_position
 from ...transports.nats._snapshots import READY_S, Json, call, list_streams, private_inbox, request, snapshot
 from ...transports.nats._stream_configuration import nanoseconds
 from ...transports.nats._transport import NatsTransport
-from ._file import BackupWriter, Change, Origin
+from ._file import BackupOrigin, BackupWriter, SavedMessage
 
 ORDER = (
     "agentbus_{realm}_seen",  # A claim that an event was handled must not be newer than the event.
@@ -55,13 +55,13 @@ def is_outbox(realm: str, name: str) -> bool:
 async def save(
     transport: NatsTransport, realm: str, account: str, file: BinaryIO, progress: Progress, warn: Callable[[str], None]
 ) -> list[str]:
-    """Write a backup, and return the names of its streams. `account` is that of `Origin`.
+    """Write a backup, and return the names of its streams. `account` is that of `BackupOrigin`.
 
     Raises:
         ConfigurationError: The realm has no streams.
         StorageFailed, NotConnected, Unauthorized.
     """
-    origin = Origin(realm, account, transport.domain, transport.server_version, transport.clustered)
+    origin = BackupOrigin(realm, account, transport.domain, transport.server_version, transport.clustered)
     writer, saved = BackupWriter(file, origin), list[str]()
     for pattern in ORDER:
         # The streams are listed each time, because a handler may have created one for its effects.
@@ -155,7 +155,7 @@ async def _save_changes(transport: NatsTransport, name: str, last: int, writer: 
                 sequence, number, time_s = delivery_position(reply)
                 if number != (deliveries := deliveries + 1):
                     raise StorageFailed(f"a change of stream {name!r} was lost")
-                writer.change(Change(sequence, time_s, subject, dict(headers), body))
+                writer.change(SavedMessage(sequence, time_s, subject, dict(headers), body))
                 exact, last = exact and sequence == last + 1, sequence
                 in_batch = "Nats-Batch-Id" in headers and "Nats-Batch-Commit" not in headers
             exact, deadline = exact and not in_batch, deadline or time() + CATCH_UP_S
