@@ -118,7 +118,7 @@ class Market:
             output = self.machines.run(OPERATOR, f"{manual.steps('Check the cluster')[0].command} --json")
         except RunFailed:  # A server or a stream is offline.
             return False
-        return all(stream["lag"] == 0 for stream in json.loads(output.splitlines()[-1])["streams"])
+        return not any(stream["behind"] for stream in json.loads(output.splitlines()[-1])["streams"])
 
     def samples(self, source: str) -> list[Sample]:
         """Return the samples of ``riders`` or ``till``."""
