@@ -18,7 +18,7 @@ from pathlib import Path
 
 from .._backoff import backoff_s
 from .._file_operations import open_locked
-from ..errors import AgentBusError, ConfigurationError, Conflict
+from ..errors import AgentBusError, ConfigurationError, Conflict, DeadlineExceeded
 from ..observability._loggers import get_logger
 from ..runtime._node import Node
 from ._credentials import Credentials, write_secret
@@ -104,7 +104,13 @@ async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str]
         raise ConfigurationError("the join token has expired. Create a new token with: agentbus realm join-token DIR")
     joiner, evidence = Identity(token.joiner), NewcomerEvidence(join_token=token)
     async with Node(url, identity=joiner) as asking:
-        return await join(asking, token.joiner, pair, wanted, evidence, time.time(), site=joiner.site)
+        try:
+            return await join(asking, token.joiner, pair, wanted, evidence, time.time(), site=joiner.site)
+        except DeadlineExceeded:
+            raise DeadlineExceeded(
+                "no enroller has replied. Check that this machine's clock agrees with the servers' clocks within 2 s, "
+                "because a message with a wrong time is dropped. Then read the log of agentbus server."
+            ) from None
 
 
 def _is_usable(held: Credentials, names: Sequence[str]) -> bool:

@@ -120,10 +120,11 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
     try:
         files = {path: path.read_bytes() for path in place.rglob("*") if path.is_file() and path.suffix != ".log"}
         findings = await doctor(place)
-        assert [finding["problem"] for finding in findings[:4]] == [
+        assert [finding["problem"] for finding in findings[:5]] == [
             "Server plant-1 has outdated permissions for the roles observer.",
             "On server plant-1, the nodes' account does not import plant.content.>.",
             "On server plant-1, the streams' account does not export plant.content.>.",
+            "No enroller answers, so no node can join, and identities will expire.",
             "Stream agentbus_plant_log does not exist.",
         ]
         assert findings[0]["remedy"] == f"Run: agentbus realm push '{place}'"
@@ -139,7 +140,7 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         world.realm.renew(int(time.time()) + 60)
         settings = world.realm.server() / "server.conf"
         settings.write_text(settings.read_text().replace("max_connections: 4096", "max_connections: 9000"))
-        (finding,) = await doctor(place)
+        finding, _no_enroller = await doctor(place)
         assert finding["problem"].endswith("from its files: max_connections, certificate.")
         assert finding["remedy"].startswith("Restart it")
     finally:

@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from agentbus.cli.commands._site._status import uplink_status
+from agentbus.cli.commands._site._status import reaches, uplink_status
 from agentbus.errors import ConfigurationError, NotConnected, Refused, StorageFailed
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
@@ -57,6 +57,13 @@ async def revoke_names_an_offline_site_which_follows_later(tmp_path):
         assert (record["sites_waiting"], till.transport.connected) == (["north"], True)
         network.uplinks["north"].restore()
         await until(lambda: not till.transport.connected)
+        # A changed account must not take away the subjects by which each end reaches the other end's streams.
+        for pushed in (False, True):
+            if pushed:
+                await agentbus("realm", "push", tmp_path)
+            for place, other in (("hub", "north"), ("north", "hub")):
+                async with network.connection(place) as transport:
+                    await until(partial(reaches, transport, "default", other), 20, poll_s=0.5)
 
 
 async def ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, *, secure):

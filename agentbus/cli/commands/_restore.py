@@ -68,6 +68,8 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
             await finish(transport, backup)
     taken = datetime.fromtimestamp(backup.ended_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     tell(arguments, {"realm": origin.realm, "streams": len(backup.streams), "backup_time": taken})
+    if arguments.realm_dir:
+        note("Restart each server without --no-enroller, or start the realm's own enroller. Then start the nodes.")
 
 
 async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> None:

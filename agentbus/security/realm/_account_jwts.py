@@ -12,7 +12,7 @@ from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._jwt import BATCH_SIGNATURES, AccountLimits, account_claims, encode, operator_claims, system_user_claims
 from ._permissions import exports_of, imports_of, permissions
-from ._site_permissions import with_sites
+from ._site_permissions import domain_mappings, with_sites
 from ._state_file import RealmState
 
 MOVE_S = 86400
@@ -35,6 +35,8 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
     revoked = {**state.revoked, **_former_sites(state)}
     former = [(former.key, former.role, former.until_s) for former in public.former]
     claims = account_claims(public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports)
+    if state.uplinks:
+        claims["nats"]["mappings"] = domain_mappings(sorted(state.sites))
     if public.batch_signatures:
         claims[BATCH_SIGNATURES] = True
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)

@@ -12,9 +12,11 @@ the other sites, nor the hub's dead letters, claims or history. It cannot reach 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from ...messaging._site_placement import HUB
+from ...messaging._site_server_config import server_name
 from ._permissions import Layout, Permissions, permissions
 
 ACCOUNT_QUERY = "$SYS.REQ.SERVER.PING.ACCOUNTZ"
@@ -22,6 +24,7 @@ ACCOUNT_QUERY = "$SYS.REQ.SERVER.PING.ACCOUNTZ"
 _HUB_API = f"$JS.{HUB}.API"
 _READ = ("STREAM.INFO", "STREAM.MSG.GET")
 _MAKE = ("STREAM.INFO", "STREAM.CREATE", "STREAM.UPDATE")
+_DOMAIN_SUBJECTS = {"STREAM.>": "$JS.API.STREAM.>", "CONSUMER.>": "$JS.API.CONSUMER.>", "$KV.>": "$KV.>"}
 _OUTBOXES = ("out", "content_out")
 
 
@@ -50,6 +53,24 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
         )
         for role, own in permissions(layout).items()
     }
+
+
+def domain_mappings(sites: Collection[str]) -> dict[str, list[dict[str, object]]]:
+    """Return the mappings with which each place answers the requests for its own JetStream domain.
+
+    nats-server adds such mappings to the users' account when an uplink connects, and removes them whenever the account
+    changes, for example by a revocation. The account must therefore contain them. A mapping can be limited to a
+    cluster, and a site's server counts as a cluster that has the server's name.
+    """
+    mappings: dict[str, list[dict[str, object]]] = {}
+    for suffix, target in _DOMAIN_SUBJECTS.items():
+        at_hub = f"{_HUB_API}.{suffix}"
+        mappings[at_hub] = [{"subject": target, "weight": 100}]
+        for site in sites:
+            only_there = {"weight": 100, "cluster": server_name(site)}
+            mappings[at_hub].append({"subject": at_hub, **only_there})
+            mappings[f"$JS.{site}.API.{suffix}"] = [{"subject": target, **only_there}]
+    return mappings
 
 
 def _also_at_hub(subjects: tuple[str, ...]) -> list[str]:

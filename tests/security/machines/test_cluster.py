@@ -68,3 +68,11 @@ async def test_doctor_finds_an_outdated_machine_file_and_the_copy_makes_a_hub(fl
     added = await agentbus("site", "add", folder, "north", f"--port={free_port()}", "--alone=2d")
     assert (added.status, added.err) == (0, "")
     assert (await fleet.admitted("later")).realm.sites == {"north": 2 * DAY_S}
+
+
+async def test_doctor_reports_that_no_enroller_runs(fleet):
+    await fleet.admitted("member")
+    await fleet.stop(1)
+    await fleet.start(enroller=False)
+    found = await agentbus("doctor", str(fleet.realm.folder), "--json")
+    assert [each["problem"].partition(",")[0] for each in found.objects] == ["No enroller answers"]

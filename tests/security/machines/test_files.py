@@ -8,6 +8,7 @@ import pytest
 
 from agentbus import StreamLimits
 from agentbus.cli import main
+from agentbus.cli.commands._doctor._server_checks import clock_findings
 from agentbus.errors import ConfigurationError, Refused
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder
@@ -208,3 +209,12 @@ def test_new_host_name_reaches_the_configuration_of_sites(three, capsys):
     for remote in _settings((realm.folder / "sites/north/server.conf").read_text())["leafnodes"]["remotes"]:
         assert remote["urls"] == ["tls://a:7422", "tls://b2:7422", "tls://c:7422"]
     assert hosts_of(machine(realm, "b2").files["machine.pem"]) == ["b2"]
+
+
+def test_doctor_reports_only_a_clock_that_is_certainly_wrong():
+    times = {"early": "00:00:07", "right": "00:00:11.123456789", "slow-reply": "00:00:15", "late": "00:10:14"}
+    reports = {name: {"now": f"1970-01-01T{time}Z"} for name, time in times.items()}
+    assert [finding.problem for finding in clock_findings(reports, 10.0, 14.0)] == [
+        "The clock of server early differs from this computer's clock by at least 3 s.",
+        "The clock of server late differs from this computer's clock by at least 600 s.",
+    ]

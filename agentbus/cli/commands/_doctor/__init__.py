@@ -16,7 +16,7 @@ import asyncio
 import json
 import re
 from argparse import ArgumentParser, Namespace
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -43,13 +43,11 @@ from ..._operator_connection import cluster_command, operator_link, realm_folder
 from ..._output import line, note, record
 from ._diagnosis import Diagnosis
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
+from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings
 
 TIMEOUT_S = 2.0
 LIST_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
-MAX_SILENT_S = 30.0
-"""A server should drop a silent client within this many seconds."""
-PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -131,14 +129,17 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
     for kind, problem, remedy in await server_drift(realm, now_s, timeout_s):
         yield Diagnosis(kind, problem, remedy or push)
+    asked_s = time()
     (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
-    for finding in _check_pings(settings, folder):
+    for finding in (*clock_findings(settings, asked_s, time()), *ping_findings(settings, folder)):
         yield finding
     async with operator_link(arguments) as (link, name, urls):
+        services = await _services(link, timeout_s)
         if realm.state.machines:
-            nodes = {service.node for service in await _services(link, timeout_s)}
-            for finding in findings_beside_machines(realm, settings.values(), nodes):
+            for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
                 yield finding
+        async for finding in enroller_findings(link, realm, services):
+            yield finding
         specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
         async for finding in _check_streams(
             link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
@@ -155,16 +156,6 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
             f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
         )
-
-
-def _check_pings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Diagnosis]:
-    """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
-    convert = shell_command("agentbus", "realm", "push", "--machines", folder)
-    for name, running in sorted(settings.items()):
-        silent_s = running.get("ping_interval", 0) / 1e9 * (running.get("ping_max", 0) + 1)
-        if silent_s > MAX_SILENT_S:
-            problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
-            yield Diagnosis("server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets them.")
 
 
 async def _check_replicas(

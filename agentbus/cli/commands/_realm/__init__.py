@@ -185,7 +185,7 @@ def _push_words(parser: ArgumentParser) -> None:
 
 def _push(arguments: Namespace) -> int:
 
-    from agentbus.security.realm._conversion_to_machines import convert
+    from agentbus.security.enroller._conversion_to_machines import convert
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import add_history
 

@@ -1,0 +1,59 @@
+"""Check the servers' pings and clocks, and whether the enrollers run."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+from agentbus._inspection._discovery import Service
+from agentbus._inspection._queries import CommandConnection
+from agentbus.observability._terminal_escaping import shell_command
+from agentbus.transports.nats._transport import NatsTransport
+
+from ._diagnosis import Diagnosis
+
+if TYPE_CHECKING:
+    from agentbus.security.realm._operator_folder import RealmFolder
+
+MAX_SKEW_S = 2.0
+"""Nodes reject signed messages that are dated further in the future."""
+MAX_SILENT_S = 30.0
+"""A server should drop a silent client within this many seconds."""
+PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
+
+
+def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Diagnosis]:
+    """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
+    convert = shell_command("agentbus", "realm", "push", "--machines", folder)
+    for name, running in sorted(settings.items()):
+        silent_s = running.get("ping_interval", 0) / 1e9 * (running.get("ping_max", 0) + 1)
+        if silent_s > MAX_SILENT_S:
+            problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
+            yield Diagnosis("server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets them.")
+
+
+def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, answered_s: float) -> Iterator[Diagnosis]:
+    """Compare the times in the servers' ``VARZ`` reports with the local times between which they were written."""
+    for name, running in sorted(settings.items()):
+        theirs_s = datetime.fromisoformat(running["now"]).timestamp()
+        if (skew_s := max(asked_s - theirs_s, theirs_s - answered_s)) > MAX_SKEW_S:
+            problem = f"The clock of server {name} differs from this computer's clock by at least {skew_s:.0f} s."
+            yield Diagnosis("server", problem, "Synchronize all clocks, or nodes will reject one another's messages.")
+
+
+async def enroller_findings(
+    link: CommandConnection, realm: RealmFolder, services: Sequence[Service]
+) -> AsyncIterator[Diagnosis]:
+    """Find out whether an enroller runs, and whether a cluster with machine files depends on a single enroller."""
+    from agentbus.security.realm._permissions import ENROL_TYPE
+    from agentbus.security.realm._server_push_and_drift import has_responders
+
+    machines = realm.state.machines
+    remedy = "Run agentbus server FILE without --no-enroller on each machine." if machines else "Start the enroller."
+    nodes = {each.node for each in services if each.name == "enroller"}
+    if not await has_responders(cast("NatsTransport", link.transport), f"{realm.public.realm}.any.{ENROL_TYPE}"):
+        yield Diagnosis("node", "No enroller answers, so no node can join, and identities will expire.", remedy)
+    elif len(nodes) == 1 and len(machines) > 1:
+        yield Diagnosis("node", f"Only the node {nodes.pop()} runs an enroller, so all renewals depend on it.", remedy)
