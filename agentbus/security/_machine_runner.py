@@ -12,7 +12,14 @@ from .enroller._folder_register import file_stamp
 from .enroller._machine_enroller import run_enroller
 from .realm._admission_config import DEMANDS
 from .realm._machine_files import MachineFile
-from .realm._machine_server import UNPACKED, MachineServer, default_data_folder, locked_data_folder, unpack
+from .realm._machine_server import (
+    UNPACKED,
+    MachineServer,
+    check_not_running,
+    default_data_folder,
+    locked_data_folder,
+    unpack,
+)
 from .realm._server_config import needs_restart
 
 POLL_S = 1.0
@@ -49,6 +56,7 @@ class Machine:
         """
         first: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         with locked_data_folder(self.data):
+            await check_not_running(self.file)
             unpack(self.file, self.data, enroller=self._has_enroller)
             serving = asyncio.create_task(self._server.run(lambda pid: None if first.done() else first.set_result(pid)))
             try:

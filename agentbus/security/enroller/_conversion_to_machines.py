@@ -9,7 +9,6 @@ from ...errors import ConfigurationError, StorageFailed, Unauthorized
 from .._credentials import write_secret
 from ..electorate import Electorate
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
-from ._voter_set_publisher import with_seats
 from ..realm._identity_issuer import VALID_S
 from ..realm._machine_files import machine_names
 from ..realm._operator_folder import RealmFolder
@@ -18,6 +17,7 @@ from ..realm._registry_file import open_books
 from ..realm._server_config import for_machine, with_client_pings
 from ..realm._server_folders import ServerFolders
 from ..realm._server_push_and_drift import connect_as, has_responders
+from ._voter_set_publisher import with_seats
 
 
 async def convert(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bool:

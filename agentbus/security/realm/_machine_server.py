@@ -24,10 +24,11 @@ from typing import NoReturn
 from ..._backoff import backoff_s
 from ..._file_operations import open_locked
 from ...errors import ConfigurationError, ServerFailed
+from ...messaging._site_server_config import split_address
 from ...observability._loggers import get_logger
 from ...transports.embedded._config import state_home
 from ...transports.embedded._guardian_launcher import find_server
-from .._credentials import write_secret
+from .._credentials import trusting, write_secret
 from .._state_folder import realm_folder_name
 from ._machine_files import MachineFile
 from ._server_process import end_with_parent
@@ -36,7 +37,7 @@ UNPACKED = "machine"
 OWNER = "jetstream/agentbus.json"
 """Names the server that has written the data, so that no other server deletes them."""
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 10.0
-STOP_S = 20.0
+STOP_S, PROBE_S = 20.0, 2.0
 
 
 def default_data_folder(path: Path, machine: MachineFile) -> Path:
@@ -66,13 +67,29 @@ def locked_data_folder(folder: Path) -> Generator[None]:
         os.close(descriptor)
 
 
+async def check_not_running(machine: MachineFile) -> None:
+    """Raise `ConfigurationError` if a server of the realm already answers at this machine's address."""
+    realm = machine.state.public
+    address = realm.urls[machine.number - 1].removeprefix("tls://")
+    try:
+        async with asyncio.timeout(PROBE_S):
+            _, writer = await asyncio.open_connection(*split_address(address), ssl=trusting(realm))
+    except OSError:
+        return
+    writer.transport.abort()
+    raise ConfigurationError(
+        f"this file is for the server at {address}, which is already running. Use the file that is named after this "
+        "machine, or stop the other server first."
+    )
+
+
 def unpack(machine: MachineFile, folder: Path, *, enroller: bool) -> None:
-    """Write a machine's files into its data folder. Raises `ConfigurationError` for another server's data."""
+    """Write a machine's files into its data folder. Raises `ConfigurationError` if they do not fit the data."""
     state = machine.state
     owner = {"account": state.public.account, "number": machine.number, "clustered": state.servers > 1}
-    found = owner
+    found, issued_s = owner, 0
     with suppress(OSError, ValueError):
-        found = json.loads((folder / OWNER).read_text())
+        found, issued_s = json.loads((folder / OWNER).read_text())
     if found == {**owner, "clustered": False} != owner:
         raise ConfigurationError(
             f"{folder} holds the data of a single server, which nats-server would delete when it joins a cluster. Run "
@@ -82,8 +99,13 @@ def unpack(machine: MachineFile, folder: Path, *, enroller: bool) -> None:
         raise ConfigurationError(
             f"{folder} holds the data of another server or another realm. Choose another folder with --data."
         )
+    if state.public.issued_s < issued_s:  # An old file may list a stolen server, or keys that have been replaced.
+        raise ConfigurationError(
+            "the machine file is older than the file that this machine has used before. Copy the current file from the "
+            "realm's folder."
+        )
     texts = {f"{UNPACKED}/{name}": text for name, text in machine.files.items() if enroller or "/" not in name}
-    for name, text in {**texts, OWNER: json.dumps(owner)}.items():
+    for name, text in {**texts, OWNER: json.dumps([owner, state.public.issued_s])}.items():
         with suppress(OSError):  # `write_secret` reports the cause.
             (folder / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_secret(folder / name, text)

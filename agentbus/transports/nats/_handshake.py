@@ -43,6 +43,7 @@ SERVER_FLOOR = (2, 14)
 _NONCE = re.compile(r"[A-Za-z0-9+/_=-]{1,128}")
 _NAMES = (62, 63, 64)
 """OpenSSL's error codes for a trusted certificate with the wrong host name, email address or IP address."""
+_NOT_YET_VALID = 9
 _EXPIRED = 10
 """OpenSSL's error code for an expired certificate."""
 _DENIED = ("authorization", "authentication", "account", "credential", "revoked", "not allowed")
@@ -256,6 +257,8 @@ def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, id
             f"the certificate of {where}, or of the realm's authority, has expired. Run agentbus doctor DIR with the "
             "realm's folder to see which, and agentbus realm renew DIR to renew the servers' certificate."
         )
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == _NOT_YET_VALID:
+        return TlsRefused(f"the certificate of {where} is not valid yet. Check this machine's clock.")
     if isinstance(error, ssl.SSLCertVerificationError) and identity and error.verify_code not in _NAMES:
         return TlsRefused(
             f"the certificate of {where} is not trusted ({error.verify_message}): this realm's authority has not "

@@ -76,3 +76,8 @@ async def test_doctor_reports_that_no_enroller_runs(fleet):
     await fleet.start(enroller=False)
     found = await agentbus("doctor", str(fleet.realm.folder), "--json")
     assert [each["problem"].partition(",")[0] for each in found.objects] == ["No enroller answers"]
+
+
+async def test_file_of_a_running_server_is_refused_on_another_machine(fleet, tmp_path):
+    ended = await agentbus("server", str(fleet.file()), "--data", str(tmp_path / "other"))
+    assert (ended.status, "which is already running" in ended.err) == (1, True)

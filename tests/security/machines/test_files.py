@@ -218,3 +218,12 @@ def test_doctor_reports_only_a_clock_that_is_certainly_wrong():
         "The clock of server early differs from this computer's clock by at least 3 s.",
         "The clock of server late differs from this computer's clock by at least 600 s.",
     ]
+
+
+def test_older_machine_file_is_refused(three, tmp_path):
+    realm, _ = three
+    old = machine(realm, "a")
+    realm.sign_anew(now() + 5)
+    unpack(machine(realm, "a"), tmp_path / "data", enroller=False)
+    with pytest.raises(ConfigurationError, match="older than the file that this machine has used"):
+        unpack(old, tmp_path / "data", enroller=False)
