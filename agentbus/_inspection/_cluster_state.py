@@ -1,6 +1,6 @@
 """Read which servers run, and the size and replicas of a realm's streams. No system account is needed.
 
-JetStream reports the replicas of each stream, but not the servers that hold none. Those are found in one of two ways.
+JetStream reports the replicas of each stream, but not the servers that hold none. Such servers are found in two ways.
 An identity lists the addresses of all servers, so each address is tried. Without identities, every server answers a
 request for the statistics of the client's own account. A stopped server without a replica is then not seen.
 """
@@ -85,7 +85,7 @@ class ClusterState:
     def outages(self) -> list[str]:
         """One sentence with a remedy for each server in `offline`."""
         return [
-            f"Server {each} runs, but its replicas do not answer yet. If this lasts, check its links and its log."
+            f"Server {each} is up, but its replicas do not answer yet. If this persists, check its routes and its log."
             if each.online
             else f"Server {each} is offline. Start it."
             for each in self.servers
@@ -140,8 +140,8 @@ async def call_jetstream(
         body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
     except (NoResponders, DeadlineExceeded):
         raise StorageFailed(
-            f"JetStream did not answer {call}. Check that it is enabled, that most of the servers run, and that this "
-            "user may call it."
+            f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running, and "
+            "that this user may make the call."
         ) from None
     reply: dict[str, Any] = json.loads(body)
     if error := reply.get("error"):

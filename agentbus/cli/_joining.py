@@ -1,8 +1,8 @@
 """How ``agentbus run`` uses a join token from ``AGENTBUS_JOIN``.
 
 The command removes the variable from its environment before it imports the application, so the application's
-subprocesses do not inherit the token. A parent process imports no agents, and does not know their names. It therefore
-enrolls the node, and passes the token to its children, which add the names.
+subprocesses do not inherit the token. A parent process imports no agents, and does not know their names. The parent
+therefore enrolls the node, and passes the token to its child processes, which add the agents' names.
 """
 
 from __future__ import annotations

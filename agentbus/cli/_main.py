@@ -26,7 +26,7 @@ COMMANDS = {
     "server": "run a nats-server in the foreground",
     "cluster": "show servers, replicas and lag; add replicas or enlarge a stream",
     "backup": "save the stored data of a running realm in a file",
-    "restore": "fill new, empty servers from a backup",
+    "restore": "restore a backup on new, empty servers",
     "realm": "create and manage a secure realm, where every node has an identity",
     "identity": "create, enroll, rotate and revoke the identities of nodes",
     "site": "set up a central hub server, and sites that keep working offline",

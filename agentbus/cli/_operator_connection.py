@@ -25,7 +25,7 @@ def realm_folder(arguments: Namespace) -> RealmFolder:
     from agentbus.security.realm._operator_folder import RealmFolder
 
     if arguments.link:
-        raise UsageError("DIR names the servers and the realm. Leave out --url, --realm and --identity.")
+        raise UsageError("DIR already specifies the servers and the realm. Leave out --url, --realm and --identity.")
     folder = arguments.folder
     if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
         folder /= "realm"  # the data folder of `agentbus server --secure`

@@ -4,7 +4,7 @@ A realm's name may contain underscores, so a stream's name does not identify its
 like a stream of the realm ``prod``. The first token of the stream's subjects does identify the realm.
 
 A bucket has no such token. ``KV_prod_eu_prices`` is both the bucket ``eu_prices`` of ``prod`` and the bucket ``prices``
-of ``prod_eu``. It counts for the realm with the longest name that has any other stream.
+of ``prod_eu``. Of the matching realms that have any other stream, the realm with the longest name gets the bucket.
 """
 
 from __future__ import annotations

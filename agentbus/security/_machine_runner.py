@@ -1,4 +1,4 @@
-"""Run one machine of a realm from its file: nats-server and an enroller. Both follow changes of the file."""
+"""Run one machine of a realm from its file: nats-server and an enroller. Changes to the file apply to both."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ class Machine:
                 return
             unpack(changed, self.data, enroller=self._has_enroller)
         except ConfigurationError as error:
-            self._log.warning("the changed machine file is not used", why=str(error))
+            self._log.warning("the changed machine file was not applied", why=str(error))
             return
         self.file, new = changed, changed.files
         if any(old.get(name) != text for name, text in new.items() if "/" not in name):
@@ -95,7 +95,7 @@ class Machine:
         if any(old.get(name) != new.get(name) for name in _READ_AT_START):
             await _cancel(self._enrolling)
             self._start_enroller()
-        self._log.info("the changed machine file is in use", file=str(self._path))
+        self._log.info("the changed machine file was applied", file=str(self._path))
 
 
 async def _cancel(task: asyncio.Task[None] | None) -> None:

@@ -192,7 +192,7 @@ def read_private(path: Path) -> str:
     with path.open(encoding="utf-8") as file:
         if (mode := os.fstat(file.fileno()).st_mode) & 0o027:
             access = "changed" if mode & 0o022 else "read"
-            raise ConfigurationError(f"{path} can be {access} by others: chmod 600 {shell_word(path)}")
+            raise ConfigurationError(f"{path} can be {access} by others. Run: chmod 600 {shell_word(path)}")
         return file.read().removeprefix("\ufeff")  # Some editors add a byte order mark.
 
 

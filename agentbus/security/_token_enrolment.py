@@ -1,8 +1,8 @@
-"""Give a node an identity by a join token, and keep that identity for the node's next start.
+"""Enroll a node with a join token, and store its identity for the node's next start.
 
-The node keeps its key for as long as its identity file exists, so a revoked node stays revoked. It applies again at
-each start, because its agents may have changed, or the register may have been restored. If that fails, it continues
-with the stored identity, so that neither a replaced token nor an outage of the enrollers stops an enrolled node.
+The node keeps its key for as long as its identity file exists, so a revoked node stays revoked. It enrolls again at
+each start, because its agents may have changed, or the register may have been restored. If that fails, the node uses
+the stored identity, so that neither a replaced token nor an outage of the enrollers stops an enrolled node.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str]
         except DeadlineExceeded:
             raise DeadlineExceeded(
                 "no enroller has replied. Check that this machine's clock agrees with the servers' clocks within 2 s, "
-                "because a message with a wrong time is dropped. Then read the log of agentbus server."
+                "because a message with a wrong timestamp is dropped. Then read the log of agentbus server."
             ) from None
 
 

@@ -151,7 +151,7 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
         now_s=int(time.time()),
         ports=[free_port()],
     )
-    assert "with other keys" in (await agentbus("restore", str(file), "--realm-dir", str(other.folder))).err
+    assert "whose keys differ" in (await agentbus("restore", str(file), "--realm-dir", str(other.folder))).err
     assert "--realm-dir" in (await agentbus("restore", str(file), "--url", "memory://")).err
 
     shutil.rmtree(realm.server() / "jetstream")

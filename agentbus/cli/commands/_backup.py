@@ -2,7 +2,7 @@
 
 The nodes keep running. In a realm with identities, give the realm's folder with --realm-dir, or an identity with the
 role operator. The file is not encrypted, and only its owner may read it. It does not contain the realm's folder,
-content stores or other files of the nodes. Use 'agentbus restore' to fill new servers from it.
+content stores or other files of the nodes. Use 'agentbus restore' to load the file into new servers.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     if arguments.realm_dir and {"--identity", "--realm"} & {*arguments.link}:
-        raise UsageError("--realm-dir already names the realm and its keys. Leave out --identity and --realm")
+        raise UsageError("--realm-dir already specifies the realm and its keys. Leave out --identity and --realm")
     return run_until_terminated(_back_up(arguments))
 
 

@@ -325,7 +325,7 @@ def _enroll(arguments: Namespace) -> int:
             raise ConfigurationError(f"the realm has no site {arguments.site!r}. Add it with agentbus site add.")
         keep()
         made = realm.enroll(pair, wanted, int(time()), arguments.valid + realm.public.sites.get(arguments.site, 0))
-        shared(realm, "The enrollers do not know this identity yet")
+        shared(realm, "The enrollers have not received this identity yet")
         if realm.state.machines and wanted.role not in realm.state.machine_roles and arguments.valid <= 86400:
             note(
                 f"The machines' enrollers do not renew the role {wanted.role}. For a longer validity, use --valid 365d."

@@ -1,11 +1,11 @@
-"""Fill new, empty servers from a file of 'agentbus backup'.
+"""Restore a file that 'agentbus backup' has written, on new, empty servers.
 
 Stop all nodes first. In a realm with identities, start the servers with 'agentbus server FILE --no-enroller', and give
 the realm's folder with --realm-dir. Everything that was stored after the backup is lost, including payments and charges
 to budgets.
 
-The command refuses a damaged file, and servers that already hold the realm's streams. If it is interrupted, run it
-again before you start any node.
+The command refuses a damaged file, and servers that already hold the realm's streams. If the restore is interrupted,
+run the command again before you start any node.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ def configure(parser: ArgumentParser) -> None:
         type=int,
         choices=range(1, 6),
         metavar="N",
-        help="the number of replicas of each stream (default: 1 on a single server; in a cluster 3, or the numbers of "
-        "the cluster that was backed up)",
+        help="the number of replicas of each stream (default: 1 on a single server; in a cluster, 3 or the replica "
+        "counts of the cluster that was backed up)",
     )
 
 
@@ -80,10 +80,10 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
 
     realm, origin = RealmFolder(arguments.realm_dir), backup.origin
     if not origin.account:
-        raise ConfigurationError(f"realm {origin.realm!r} of the backup has no identities. Restore it with --url.")
+        raise ConfigurationError(f"the backed-up realm {origin.realm!r} has no identities. Restore it with --url.")
     if origin.account != realm.public.account:
         raise ConfigurationError(
-            f"{arguments.file} is a backup of a realm {origin.realm!r} with other keys than the realm in "
+            f"{arguments.file} is a backup of a realm {origin.realm!r} whose keys differ from the keys in "
             f"{realm.folder}. Give the folder of the realm that was backed up."
         )
     async with operator_connection(realm) as transport:

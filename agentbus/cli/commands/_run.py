@@ -14,7 +14,7 @@ With --heal, the node also hosts the self-healing services, and runs in a child 
 process again if it crashes, hangs, or must restart because of a faulty agent.
 
 In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
-enrolls the node for its agents, and stores the node's identity below $AGENTBUS_HOME for the next start.
+enrolls the node for its agents, and stores the node's identity under $AGENTBUS_HOME for the next start.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Run a nats-server with JetStream in the foreground, until SIGTERM or Ctrl-C.
 
 With FILE, the command runs one machine of a secure realm: its nats-server and an enroller, which admits nodes and
-renews their identities. The command restarts either after a failure, and applies a changed FILE while it runs.
+renews their identities. The command restarts either one after a failure, and applies changes to FILE while it runs.
 
 Without FILE, your agentbus programs on this machine find the server through its data folder. They use the default
 folder automatically. For another folder, connect to embedded://DIR, where DIR is the folder's absolute path.
@@ -49,7 +49,7 @@ def configure(parser: ArgumentParser) -> None:
         "file", type=Path, nargs="?", metavar="FILE", help="a machine file that 'agentbus realm init' has written"
     )
     parser.add_argument(
-        "--no-enroller", action="store_true", help="with FILE: run only nats-server, as a restore needs"
+        "--no-enroller", action="store_true", help="with FILE: run only nats-server, which is required for a restore"
     )
     parser.add_argument(
         "--valid", type=whole_seconds, metavar="TIME", help="with FILE: how long identities are valid (default: 1h)"
@@ -62,7 +62,7 @@ def configure(parser: ArgumentParser) -> None:
         "--data",
         type=Path,
         metavar="DIR",
-        help="the server's data folder (default: the folder that embedded:// uses, or with FILE a folder below "
+        help="the server's data folder (default: the folder that embedded:// uses, or with FILE a folder under "
         "$AGENTBUS_HOME)",
     )
     parser.add_argument(

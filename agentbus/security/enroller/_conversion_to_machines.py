@@ -1,4 +1,4 @@
-"""Give an existing realm machine files and a shared register. Its own enroller must have stopped."""
+"""Convert an existing realm to machine files and a shared register. The realm's enroller must be stopped first."""
 
 from __future__ import annotations
 

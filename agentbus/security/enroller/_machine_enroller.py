@@ -1,7 +1,7 @@
 """Run the enroller of a machine, with an identity that the enroller issues to itself.
 
-The machine holds the signing key of the role ``enroller``. Its identity therefore needs no other enroller, and cannot
-expire while the machine is switched off.
+The machine holds the signing key of the role ``enroller``. The enroller therefore needs no other enroller for its
+identity, and that identity cannot expire while the machine is switched off.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ async def run_enroller(folder: Path, number: int, valid_s: int) -> NoReturn:
         try:
             await _run_once(folder, number, valid_s)
         except AgentBusError as error:
-            log.warning("the enroller has failed, and is started again", why=str(error))
+            log.warning("the enroller failed and will be restarted", why=str(error))
         except Exception as error:  # The server must keep running.
-            log.error("the enroller has failed, and is started again", error=type(error).__name__, **traced(error))
+            log.error("the enroller failed and will be restarted", error=type(error).__name__, **traced(error))
         failures = 0 if loop.time() - began_s > 6 * MAX_PAUSE_S else failures + 1
         await asyncio.sleep(backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S))
 

@@ -19,11 +19,11 @@ from ...transports.nats._transport import NatsTransport
 PROBE_S = 10.0
 """Seconds between two probes of a node."""
 ABSENT_S = 30.0
-"""Seconds for which a node must be missing before it loses its seat. This covers a restart and a reconnect."""
+"""Seconds for which a node must be missing before it leaves the voter set. This covers a restart or a reconnect."""
 
 
 class Presence:
-    """Remembers since when each node has been missing."""
+    """Tracks how long each node has been missing."""
 
     def __init__(self, realm: str) -> None:
         self._realm = realm

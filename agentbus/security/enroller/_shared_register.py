@@ -1,8 +1,8 @@
 """The register of a realm with machine files, which any number of enrollers share in a stream.
 
 An enroller reads the new records, decides, and writes one record by compare-and-set. After a conflict, it decides
-again. Without a quorum, it admits nobody, but still renews a node's current key, because otherwise an outage of the
-storage would end live messaging too. It stores those renewals when the quorum has returned.
+again. Without a quorum, the enroller admits no new nodes, but still renews a node's current key, because otherwise a
+storage outage would stop live messaging too. The enroller stores those renewals when the quorum has returned.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ class SharedRegister:
         if request.admission != RENEWAL or request.former_signature or not same_key:
             raise Busy(
                 "the enroller cannot store a new identity now, because the register is overloaded or has no quorum. If "
-                "this lasts, check that most servers run. The first start of a cluster needs all servers."
+                "this persists, check that most servers are running. The first start of a cluster needs all servers."
             )
         result, record = self._decide(request, decide)
         if record is not None:

@@ -1,4 +1,4 @@
-"""Issue voter sets from several enrollers. Each derives the next set, and compare-and-set lets one of them store it."""
+"""Issue voter sets from several enrollers. Each derives the next set, and compare-and-set picks one to store it."""
 
 from __future__ import annotations
 

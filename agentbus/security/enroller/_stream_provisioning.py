@@ -1,4 +1,4 @@
-"""Create the streams of a realm with identities, which ordinary nodes may not do."""
+"""Create the streams of a realm with identities, because ordinary nodes may not create streams."""
 
 from __future__ import annotations
 

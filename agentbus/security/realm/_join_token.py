@@ -1,9 +1,9 @@
 """Join tokens, with which any number of nodes can enroll themselves. This module does no I/O.
 
 A token holds an identity of the role ``joiner``, with which a node connects, and a *grant*. The grant allows the
-joiner's key to admit nodes, optionally only for certain agents. A key that is derived from the realm's join key signs
-the grant. Enrollers need only the public half of that key, so the operator can replace all tokens over the bus without
-sending a secret.
+joiner's key to admit nodes, optionally only for certain agents. The grant is signed with a key that is derived from the
+realm's join key. Enrollers need only the public half of that key, so the operator can replace all tokens over the bus
+without sending a secret.
 
 A node's key is random, and is not derived from the token. Otherwise a stolen token would reveal the keys of all nodes
 that have joined with it, and replacing the token would not help.

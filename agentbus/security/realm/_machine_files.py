@@ -1,10 +1,10 @@
 """Machine files, each of which holds everything that one machine needs to run a server and an enroller.
 
-A machine file is a JSON object with the texts of several files. It is derived from the realm's folder, and is written
-again after each change. Unlike the folder, it holds no key that can issue operators or approvers.
+A machine file is a JSON object with the contents of several files. It is derived from the realm's folder, and is
+rewritten after each change. Unlike the folder, it holds no key that can issue identities for operators or approvers.
 
 Each machine has its own TLS key. Its certificate names only its own host, and is valid for as long as the authority,
-because a machine that is switched off could not renew it. The servers accept only the listed keys of one another, so a
+because a machine that is switched off could not renew it. The servers pin one another's keys, so a
 new host name for a machine also locks out its old key.
 """
 

@@ -6,7 +6,7 @@
     jetstream/    the streams
     jwt/          the accounts that the operator has pushed
 
-``jetstream/`` and ``jwt/`` have the same places as in a server's subfolder of the realm's folder.
+``jetstream/`` and ``jwt/`` have the same relative paths as in a server's subfolder of the realm's folder.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ class MachineServer:
                     f"nats-server could not start (exit status {status}). Its log above gives the cause."
                 )
             failures = 0 if loop.time() - began_s > 6 * MAX_PAUSE_S else failures + 1
-            get_logger("agentbus.machine").warning("nats-server has ended, and is started again", status=status)
+            get_logger("agentbus.machine").warning("nats-server exited and will be restarted", status=status)
             await asyncio.sleep(backoff_s(failures - 1, FIRST_PAUSE_S, MAX_PAUSE_S) if failures else 0)
 
     async def _start(self, binary: str | Path) -> Process:

@@ -1,4 +1,4 @@
-"""Keep a `RegisterReplica` and the register's stream in step.
+"""Keep a `RegisterReplica` and the register's stream in sync.
 
 Every write expects the sequence number of the whole stream's newest record. Two enrollers therefore never decide on the
 same state, and need no lease. A lease would not help while the storage is down.

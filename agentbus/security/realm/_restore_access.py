@@ -2,7 +2,7 @@
 
 nats-server restores a stream only for a client of the streams' account, which normally accepts no connections. The
 account is therefore opened, but in a way that admits nobody else even if the restore is killed. Its JWT revokes all
-users that were issued up to the year 2106, and the restore's user claims a later time of issue. The key of that user
+users that were issued up to the year 2106, and the restore's user claims a later issue time. The key of that user
 exists only in the memory of this process.
 """
 

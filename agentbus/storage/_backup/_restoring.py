@@ -1,4 +1,4 @@
-"""Fills empty servers from a backup file, in steps that can be interrupted at any point.
+"""Restore a backup file on empty servers, in steps that can be interrupted at any point.
 
 1. `plan` checks the file against the servers, and changes nothing.
 2. `fill` restores each stream under a *staging subject* instead of its own subjects, so nothing else is stored in it.
@@ -54,8 +54,8 @@ async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
         )
     if transport.domain != origin.domain:
         raise ConfigurationError(
-            f"the backup is of the JetStream domain {origin.domain!r}, but the servers have {transport.domain!r}. "
-            "Start them with the configuration of the same hub or site."
+            f"the backup is from the JetStream domain {origin.domain!r}, but the servers use {transport.domain!r}. "
+            "Start the servers with the configuration of the same hub or site."
         )
     streams = await list_streams(transport)
     found = [*realm_streams(origin.realm, streams), *(each for each in streams if each["config"]["name"] in names)]

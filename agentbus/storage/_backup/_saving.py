@@ -7,8 +7,8 @@ copied before the streams that hold the effects of that work. After a restore, w
 before the server has read its old value, the snapshot contains neither value. The backup therefore also saves the
 messages that were stored meanwhile, until it has the stream's exact contents at one moment.
 
-**Outboxes.** Other streams copy an outbox, and treat a restored outbox as a new one, all of whose events they copy
-again. Only the settings of an outbox are saved, and the backup waits until the log has copied its events.
+**Outboxes.** Other streams copy an outbox. They would treat a restored outbox as new, and copy all its events again.
+The backup therefore saves only an outbox's settings, and waits until the log has copied the outbox's events.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ async def _save_with_retries(
                         writer.chunk(chunk)
                         advance(len(chunk))
                 if overwrites and not await _save_changes(transport, name, state["last_seq"], writer):
-                    warn(f"keys of {name} were overwritten without a pause, so their values are from different moments")
+                    warn(f"keys of {name} were overwritten continuously, so their values are from different moments")
                 return
         except (StorageFailed, NotConnected) as error:
             if attempt == ATTEMPTS:

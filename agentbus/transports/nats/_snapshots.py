@@ -146,10 +146,10 @@ async def snapshot(
                 if headers.get("Status", "204") == "204":
                     return
                 reason = f"{headers['Status']} {headers.get('Description', '')}".strip()
-                raise StorageFailed(f"the server gave up the snapshot of stream {name!r}: {reason}")
+                raise StorageFailed(f"the server aborted the snapshot of stream {name!r}: {reason}")
             # A lost chunk would otherwise be noticed only by a restore. Only the last chunk has no number.
             if reply and reply.rpartition(".")[2] != str(next(numbers)):
-                raise StorageFailed(f"a part of the snapshot of stream {name!r} was lost")
+                raise StorageFailed(f"a chunk of the snapshot of stream {name!r} was lost")
             yield body
             if reply:
                 transport.send(reply, b"")

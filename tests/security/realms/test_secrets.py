@@ -130,7 +130,7 @@ async def test_secrets_lie_in_files_that_nobody_else_reads(world: World, tmp_pat
     held.save(tmp_path / "id")
     assert stat.S_IMODE((tmp_path / "id").stat().st_mode) == 0o600
     (tmp_path / "id").chmod(0o644)
-    with pytest.raises(ConfigurationError, match="can be read by others: chmod 600"):
+    with pytest.raises(ConfigurationError, match=r"can be read by others\. Run: chmod 600"):
         Credentials.load(tmp_path / "id")
 
 

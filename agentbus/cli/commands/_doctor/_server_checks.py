@@ -31,7 +31,9 @@ def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> It
         silent_s = running.get("ping_interval", 0) / 1e9 * (running.get("ping_max", 0) + 1)
         if silent_s > MAX_SILENT_S:
             problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
-            yield Diagnosis("server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets them.")
+            yield Diagnosis(
+                "server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets both values."
+            )
 
 
 def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, answered_s: float) -> Iterator[Diagnosis]:

@@ -207,7 +207,7 @@ def _push(arguments: Namespace) -> int:
     tell(arguments, {"told": told, **machines})
     if converts:
         note(
-            "On one machine after the other, stop nats-server and run: agentbus server HOST.server --data FOLDER. "
+            "On each machine in turn, stop nats-server and run: agentbus server HOST.server --data FOLDER. "
             "FOLDER is the folder in which that nats-server ran, and which contains jetstream/."
         )
     return 0
@@ -294,7 +294,7 @@ def _rotate(arguments: Namespace) -> int:
         copy_machine_files(realm)
     if arguments.role in ("joiner", "enroller") and realm.state.machines:
         when = "now" if arguments.cut else "before you rotate this role again"
-        note(f"Give the nodes a new join token {when}, from: agentbus realm join-token DIR")
+        note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
     return 0
 
 
@@ -347,6 +347,6 @@ def _token(arguments: Namespace) -> int:
         jobs=tuple(arguments.job),
         until_s=time() + arguments.valid,
     )
-    shared(realm, "The enrollers do not know the token yet")
+    shared(realm, "The enrollers have not received the token yet")
     tell(arguments, {"token": str(arguments.file), "node": token.node, "role": token.role, "agents": list(token.names)})
     return 0

@@ -40,7 +40,7 @@ def execute(arguments: Namespace) -> int:
     from agentbus.security.realm._operator_folder import RealmFolder, replace_join_key
 
     if arguments.heal and not arguments.agent:
-        raise UsageError("--heal goes with --agent. A token without --agent already allows all agents")
+        raise UsageError("--heal requires --agent. A token without --agent already allows all agents")
     names = [check_name(name, "agent") for name in agent_names(arguments)]
     realm, delivered = RealmFolder(arguments.folder), True
     if arguments.replace:

@@ -59,8 +59,8 @@ def pushed(
             note(f"The change is saved in the folder and its machine files. When the servers are back, run: {command}")
         else:
             note(
-                "The change is saved, and takes effect when the servers next start. For servers with another "
-                f"folder, run: {command}"
+                "The change is saved, and takes effect when the servers next start. For servers that run from "
+                f"another folder, run: {command}"
             )
         return []
     if missed := untold(realm, told):

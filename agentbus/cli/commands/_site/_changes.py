@@ -86,7 +86,7 @@ async def add(arguments: Namespace) -> None:
                 f"{home} is written, but the hub does not copy the site's events yet, because it is not reachable "
                 f"({error}). The events wait at the site. Start the hub, and run: {again}"
             ) from None
-        note(f"The hub has not added the site yet: {error}. An enroller adds the site when the hub runs.")
+        note(f"The hub has not added the site yet: {error}. An enroller will add it once the hub is running.")
     if isinstance(hub, PlainSiteFolder):
         hub.write_site(name, options)
     else:
