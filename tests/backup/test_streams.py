@@ -24,6 +24,7 @@ from agentbus.storage._backup import _restoring, _saving
 from agentbus.storage._backup._file import BackupOrigin, BackupWriter, atomic_file, open_backup
 from agentbus.transports.nats._snapshots import call
 from tests.backup.conftest import back_up, connected, quiet, restore, streams_of
+from tests.cli.commands import agentbus
 from tests.singletons.till import Till, booked, pay
 from tests.waiting import until
 
@@ -200,6 +201,8 @@ async def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot
     await back_up(old.url, realm, file)
     with pytest.raises(Interrupted):
         await restore(new.url, file, interrupt_at("_b"))
+    (finding,) = (await agentbus("doctor", "--url", new.url, "--realm", realm, "--json")).objects
+    assert "run the same agentbus restore command again" in finding["remedy"]
     await restore(new.url, file)
     streams = await streams_of(new.url, realm)
     assert [(each["config"]["subjects"], each["state"]["messages"]) for each in streams.values()] == [

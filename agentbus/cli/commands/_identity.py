@@ -28,7 +28,7 @@ from agentbus.runtime._node import Node
 from .._common_options import Subcommand, add_heal_names, add_subcommands, agent_names, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
-from ._realm._server_sync import members_of, pushed, shared, sites_waiting, take_over
+from ._realm._server_sync import copy_machine_files, members_of, pushed, shared, sites_waiting, take_over
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import Credentials
@@ -470,6 +470,9 @@ def _revoke(arguments: Namespace) -> int:
     told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
     waiting = {"sites_waiting": sites_waiting(realm, users, now_s, pushed=bool(told))} if realm.state.sites else {}
     tell(arguments, {"revoked": users[0], "former_keys": users[1:], "told": told, **waiting})
+    copy_machine_files(
+        realm, "A server that loses its disk knows only the revocations in its file until it has rejoined."
+    )
     return 0
 
 

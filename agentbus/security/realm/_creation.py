@@ -80,6 +80,10 @@ def create(
     if not 1 <= servers <= server_files.MAX_SERVERS:
         raise ConfigurationError("a realm has 1 to 9 servers")
     each = hosts_of_servers(hosts, servers)
+    if servers > 1 and not ports and port + servers + 2000 > 1 << 16:
+        raise ConfigurationError(
+            f"port {port} is too high, because the servers also use port {port + 2000}. Use a lower port."
+        )
     for name in ("", "offline", "servers", "servers/tls", "enroller", "enroller/roles"):
         (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
         (folder / name).chmod(0o700)
@@ -88,7 +92,9 @@ def create(
         KeyPair.load(folder / "offline" / f"{name}.nk", kind)
         for name, kind in (("operator", Kind.OPERATOR), ("account", Kind.ACCOUNT), ("system", Kind.ACCOUNT))
     )
-    numbers = [*ports] or [port + each[:number].count(host) for number, host in enumerate(each)]
+    numbers = [*ports] or [
+        port + sum(other.lower() == host.lower() for other in each[:number]) for number, host in enumerate(each)
+    ]
     routes = [number + 2000 for number in numbers] if not ports else [*ports[servers:]] or [p + 2000 for p in ports]
     public = RealmFile(
         realm=layout.realm,

@@ -53,7 +53,7 @@ from ._record_files import write_records
 from ._register_records import RealmRecord
 from ._registry_file import locked, open_books
 from ._server_folders import ServerFolders, host_of, hosts_of_servers, uplink_addresses
-from ._state_file import REALM, RealmState, read_state
+from ._state_file import MACHINES, REALM, RealmState, read_state
 
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
 OWN_VALID_S = {"enroller": 365 * 86400, "joiner": JOINER_S}
@@ -145,6 +145,10 @@ class RealmFolder:
                 write_secret(self.folder / "sites" / site / server_files.ACCOUNTS, text)
         for folder in (self.enroller, self.folder):
             write_secret(folder / REALM, told)
+            if machines:
+                write_secret(
+                    folder / MACHINES, json.dumps({"machines": machines, "machine_roles": state.machine_roles})
+                )
         write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
         for path, held in self._own().items():
             # A running node adopts the changed file.

@@ -13,6 +13,8 @@ from .._credentials import RealmFile, read_secret
 from ._permissions import Layout
 
 REALM = "realm.json"
+MACHINES = "machines.json"
+"""A copy of the state's ``machines`` and ``machine_roles``, which an earlier release drops when it writes the state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,6 +129,7 @@ def read_state(folder: Path) -> RealmState:
     """Reads ``realm.json`` in a folder. Raises `ConfigurationError`."""
     text = read_secret(folder / REALM, "create a realm with agentbus realm init")
     try:
-        return RealmState.of_json(json.loads(text))
-    except ValueError as error:
+        machines = json.loads(read_secret(folder / MACHINES, "")) if (folder / MACHINES).exists() else {}
+        return RealmState.of_json({**machines, **json.loads(text)})
+    except (ValueError, TypeError) as error:
         raise ConfigurationError(f"{folder / REALM}: {error}") from None

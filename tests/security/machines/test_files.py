@@ -227,3 +227,17 @@ def test_older_machine_file_is_refused(three, tmp_path):
     unpack(machine(realm, "a"), tmp_path / "data", enroller=False)
     with pytest.raises(ConfigurationError, match="older than the file that this machine has used"):
         unpack(old, tmp_path / "data", enroller=False)
+
+
+def test_machine_files_survive_a_command_of_an_earlier_release(three):
+    realm, _ = three
+    for path in (realm.folder / "realm.json", realm.enroller / "realm.json"):
+        state = json.loads(path.read_text())
+        path.write_text(json.dumps({key: value for key, value in state.items() if not key.startswith("machine")}))
+    assert RealmFolder(realm.folder).state == realm.state
+
+
+def test_init_refuses_a_port_that_leaves_no_room_for_the_cluster(tmp_path, capsys):
+    assert main(["realm", "init", str(tmp_path / "prod"), "--host=a", "--host=b", "--host=c", "--port=64000"]) == 1
+    assert "also use port 66000" in capsys.readouterr().err
+    assert not (tmp_path / "prod").exists()

@@ -24,15 +24,16 @@ from time import time
 from typing import Any
 
 from agentbus import __version__
-from agentbus._inspection._cluster_state import read_cluster
+from agentbus._inspection._cluster_state import list_streams, read_cluster
 from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._queries import CommandConnection
-from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
+from agentbus.errors import DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from agentbus.messaging._durable_stream_monitor import removal_command, set_by_older_node
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._realm_event_history import history_spec
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.observability._terminal_escaping import shell_command
+from agentbus.storage._backup._restoring import RESTORING
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING
 from agentbus.transports.nats._stream_configuration import needed_changes
@@ -46,6 +47,11 @@ from ._expiry_checks import connection_findings, findings_beside_machines, folde
 from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings
 
 TIMEOUT_S = 2.0
+_INCOMPLETE_RESTORE = Diagnosis(
+    "stream",
+    "A restore from a backup is still running, or was interrupted.",
+    "Start no node and no enroller. If the restore was interrupted, run the same agentbus restore command again.",
+)
 LIST_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
 
@@ -104,6 +110,9 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
         for finding in identity_findings(identity.credentials):
             yield finding
     async with operator_link(arguments) as (link, _, urls):
+        if await _is_being_restored(link, realm, arguments.timeout):
+            yield _INCOMPLETE_RESTORE
+            return
         if identity is not None:
             for finding in connection_findings(link.transport, identity.site):
                 yield finding
@@ -134,6 +143,9 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     for finding in (*clock_findings(settings, asked_s, time()), *ping_findings(settings, folder)):
         yield finding
     async with operator_link(arguments) as (link, name, urls):
+        if await _is_being_restored(link, name, timeout_s):
+            yield _INCOMPLETE_RESTORE
+            return
         services = await _services(link, timeout_s)
         if realm.state.machines:
             for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
@@ -156,6 +168,15 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
             f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
         )
+
+
+async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: float) -> bool:
+    """The usual remedies would create the missing streams, and the restore could then not be continued."""
+    with suppress(StorageFailed, Unauthorized):  # The other checks report these.
+        return any(
+            RESTORING in each["config"].get("metadata", ()) for each in await list_streams(link, realm, timeout_s)
+        )
+    return False
 
 
 async def _check_replicas(

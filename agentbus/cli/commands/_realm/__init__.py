@@ -130,6 +130,10 @@ def _init(arguments: Namespace) -> int:
         note(
             "The server listens only on 127.0.0.1. For nodes on other machines, create the realm with --listen 0.0.0.0"
         )
+    if len({*arguments.host}) > 1 and arguments.listen not in ("", "0.0.0.0", "::"):
+        note(
+            f"warning: every server listens on {arguments.listen}. If they run on several machines, leave out --listen."
+        )
     if realm.state.servers == 2:
         note("warning: a cluster of two servers cannot store anything while one server is down. Use three servers.")
     return 0

@@ -13,7 +13,7 @@ from agentbus._subjects import check_name
 from ..._common_options import add_heal_names, agent_names
 from ..._error_output import UsageError
 from ..._output import line, note, record
-from ._server_sync import shared
+from ._server_sync import copy_machine_files, shared
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
@@ -46,6 +46,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.replace:
         replace_join_key(realm.folder)
         delivered = shared(realm, "The earlier tokens still work")
+        copy_machine_files(realm, "New join tokens work at once, but the new join key does not.")
         if not realm.state.machines:
             note(f"If the enroller runs from a copy of {realm.enroller}, copy the new join.key there.")
     token = new_token(realm, names)

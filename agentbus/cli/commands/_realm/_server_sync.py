@@ -101,12 +101,10 @@ def members_of(realm: RealmFolder, *, connect: bool = True) -> RegistryFile:
     return local_register(realm)
 
 
-def copy_machine_files(realm: RealmFolder) -> None:
-    """Remind the operator to distribute the machine files, if the realm has any."""
-    if realm.state.machines:
-        note(
-            f"Copy these files from {realm.folder} to their machines, one at a time: {', '.join(realm.state.machines)}"
-        )
+def copy_machine_files(realm: RealmFolder, reason: str = "") -> None:
+    """Remind the operator to distribute the machine files, if the realm has any. `reason` is a sentence."""
+    if files := ", ".join(realm.state.machines):
+        note(f"{reason} Copy these files from {realm.folder} to their machines, one at a time: {files}".lstrip())
 
 
 def sites_waiting(realm: RealmFolder, revoked: list[str], now_s: int, *, pushed: bool) -> list[str]:
