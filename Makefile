@@ -118,7 +118,7 @@ pins:  ## newest versions that fit, with hashes, into constraints.txt (needs uv)
 	    --generate-hashes --no-annotate --no-header --no-emit-index-url --no-emit-find-links -q -o constraints.txt
 
 clean:  ## removes all environments and the results of benchmarks
-	rm -rf $(VENV) $(DEMO) $(NATS_CLIENTS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP_ENVIRONMENTS) bench/results build/clients
+	rm -rf $(VENV) $(DEMO) $(NATS_CLIENTS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP_ENVIRONMENTS) $(OPTIMIZED) bench/results build/clients
 
 include tests/interop/targets.mk
 

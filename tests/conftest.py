@@ -9,7 +9,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-from .full_collections import full_collection_if_due, no_automatic_full_collections
+from .full_collections import full_collection_if_due, no_automatic_full_collections, pytest_collection
 from .lag import lagging_links, pytest_addoption
 from .secrets_shown import pytest_runtest_makereport
 
@@ -18,6 +18,7 @@ __all__ = [
     "lagging_links",
     "no_automatic_full_collections",
     "pytest_addoption",
+    "pytest_collection",
     "pytest_runtest_makereport",
 ]
 
@@ -33,9 +34,9 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """One worker more than processors: tests wait for a quarter of their time."""
-    return (os.cpu_count() or 1) + 1
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Use more workers than CPU cores, because tests often wait. The slow tests wait the most."""
+    return (os.cpu_count() or 1) + (2 if config.getoption("markexpr") == "slow" else 1)
 
 
 @pytest.fixture(autouse=True)

@@ -18,6 +18,16 @@ EVERY = 400
 _tests = count(1)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Importing the tests creates almost no garbage, so collections would only cost a fifth of its time."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 @pytest.fixture(autouse=True, scope="session")
 def no_automatic_full_collections() -> Iterator[None]:
     before = gc.get_threshold()

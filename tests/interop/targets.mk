@@ -7,6 +7,7 @@ PROMETHEUS := .venv-prometheus
 GATEWAY_SUITES := .venv-gateways
 TRAFFIC := .venv-traffic
 NEWEST := .venv-python314
+OPTIMIZED := .venv-python311
 VALIDATORS := .venv-deployment
 INTEROP_ENVIRONMENTS := $(INTEROP) $(PROGRAMS) $(BROWSER_TOOLS) $(PROMETHEUS) $(GATEWAY_SUITES) $(TRAFFIC) $(NEWEST) $(VALIDATORS)
 INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
@@ -32,7 +33,7 @@ INTEROP_ONE_CORE := llama clients torch gateways hub traffic prometheus wasi dep
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
-.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install wasi-compiler chromium network-tools $(INTEROP_TARGETS)
+.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install wasi-compiler chromium network-tools optimized-venv $(INTEROP_TARGETS)
 
 ##@ Tests with large packages or other programs
 
@@ -88,6 +89,14 @@ python314: $(NEWEST)/.ready  ## the tests of the core on Python 3.14 (needs micr
 wasi-compiler: | $(READY)
 	@$(WASI_WORKS) || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -y -qq --no-install-recommends $(WASI_PACKAGES); } || \
 	    { echo "clang cannot build for WASI. On Debian, run: apt-get install $(WASI_PACKAGES)"; exit 1; }
+
+# CI builds .venv on conda-forge's Python. That build uses profile-guided optimization, which pyenv's builds lack by
+# default, and it starts the tests' many programs about a fifth faster.
+optimized-venv:
+	@command -v micromamba >/dev/null || \
+	    { echo "micromamba is missing. Install it, so that Python can be taken from conda-forge."; exit 1; }
+	test -x $(OPTIMIZED)/bin/python || micromamba create --quiet --yes --prefix $(CURDIR)/$(OPTIMIZED) --channel conda-forge python=3.11.17
+	$(MAKE) $(READY) PYTHON=$(CURDIR)/$(OPTIMIZED)/bin/python
 
 network-tools:
 	@command -v ip >/dev/null && command -v nft >/dev/null || \
