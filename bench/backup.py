@@ -19,7 +19,7 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -37,6 +37,7 @@ from agentbus.security.realm import Layout, RealmFolder, Wanted, create
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
+from agentbus.transports._interface import Inspecting
 
 from .site_network import PatientNode, until
 
@@ -145,7 +146,7 @@ def new_realm(folder: Path) -> RealmFolder:
     return realm
 
 
-def node_of(realm: RealmFolder, name: str, agents: dict[str, Agent] | None = None) -> Node:
+def node_of(realm: RealmFolder, name: str, agents: Mapping[str, Agent] | None = None) -> Node:
     return PatientNode(identity=Identity.load(realm.folder.parent / f"{name}.id"), agents=agents or {})
 
 
@@ -260,6 +261,7 @@ async def speed(realm: RealmFolder, megabytes: int) -> bool:
         files = [(realm.server(number) / "jetstream").rglob("*.blk") for number in (1, 2, 3)]
         smallest = min(sum(block.stat().st_size for block in blocks) for blocks in files)
     async with RealmCluster(realm), node_of(realm, "client") as node:  # All servers were killed, and start again.
+        assert isinstance(node.transport, Inspecting)
         restored = (await node.transport.stream_state(f"KV_{REALM}_checkpoints", timeout_s=PATIENCE_S)).messages
     print(f"| {file.stat().st_size / 1e6:.0f} MB | seconds |\n|---|---|")
     print(f"| agentbus backup | {backup_s:.1f} |\n| agentbus restore | {restore_s:.1f} |\n| file copy | {copy_s:.2f} |")

@@ -91,8 +91,9 @@ async def one_run(megabytes: int) -> dict[str, float]:
 
         began_s = perf_counter()
         command = ("-m", "agentbus", "cluster", "--url", cluster.url, "--realm", REALM, "--replicas", "3")
-        pipes = {"stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
-        process = await asyncio.create_subprocess_exec(sys.executable, *command, **pipes)
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+        )
         output, _ = await process.communicate()
         if process.returncode:
             raise SystemExit(output.decode())

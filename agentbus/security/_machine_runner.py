@@ -85,6 +85,8 @@ class Machine:
             changed = MachineFile.load(self._path)
             if changed == self.file:
                 return
+            if changed.files["server.conf"] != old["server.conf"]:
+                await self._server.check(changed.files["server.conf"])
             unpack(changed, self.data, enroller=self._has_enroller)
         except ConfigurationError as error:
             self._log.warning("the changed machine file was not applied", why=str(error))

@@ -13,15 +13,19 @@ from functools import partial
 
 import pytest
 
-from agentbus.cli.commands._site._status import reaches, uplink_status
+from agentbus.cli.commands._site._status import uplink_status
 from agentbus.errors import ConfigurationError, NotConnected, Refused, StorageFailed
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
 from agentbus.messaging._site_placement import Placement
 from agentbus.security import Credentials, Identity
+from agentbus.security.realm import RealmFolder
+from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.storage import Bucket
 from bench.site_network import PatientNode, SiteNetwork, until
 from bench.sites import Books, Outage, Sale, outage, sell
+from tests.nats_server import binary, free_cluster_port, free_port
+from tests.security.machines.fleet import Fleet
 
 DAY_S = 86400
 
@@ -50,6 +54,10 @@ async def an_outage_loses_no_event_and_repeats_none(_, *, kind, secure=False):
     assert result == Outage(200, 0, 0, result.catch_up_s)
 
 
+async def is_up(transport, place, other, realm="default"):
+    return (await uplink_status(transport, realm, Placement(place), other)).link == "up"
+
+
 async def revoke_names_an_offline_site_which_follows_later(tmp_path):
     async with SiteNetwork(tmp_path, secure=True) as network, network.node("north", "till") as till:
         network.uplinks["north"].cut()
@@ -63,7 +71,29 @@ async def revoke_names_an_offline_site_which_follows_later(tmp_path):
                 await agentbus("realm", "push", tmp_path)
             for place, other in (("hub", "north"), ("north", "hub")):
                 async with network.connection(place) as transport:
-                    await until(partial(reaches, transport, "default", other), 20, poll_s=0.5)
+                    await until(partial(is_up, transport, place, other), poll_s=0.5)
+
+
+async def a_site_reaches_a_hub_of_three_machines_after_a_revocation(tmp_path):
+    async with Fleet(tmp_path, servers=3) as fleet:
+        folder, port = fleet.realm.folder, free_port()
+        await agentbus("site", "init", folder, "--hub", f"127.0.0.1:{free_cluster_port()}")
+        await fleet.start()
+        await fleet.admitted("thief")
+        await agentbus("site", "add", folder, "north", "--port", port)
+        site = await asyncio.create_subprocess_exec(binary(), "-c", "server.conf", cwd=folder / "sites/north")
+        try:
+            fleet.realm = RealmFolder(folder)
+            for revoked in (False, True):
+                if revoked:
+                    (record,) = await agentbus("identity", "revoke", "thief", "--realm-dir", folder)
+                    assert record["sites_waiting"] == []
+                for place, other, url in (("hub", "north", ""), ("north", "hub", f"tls://127.0.0.1:{port}")):
+                    async with connect_as(fleet.realm, "operator", int(time.time()), 60.0, url) as transport:
+                        await until(partial(is_up, transport, place, other, "plant"), poll_s=0.5)
+        finally:
+            site.kill()
+            await site.wait()
 
 
 async def ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, *, secure):
@@ -234,6 +264,7 @@ SCENARIOS = {
     "silent uplink": partial(an_outage_loses_no_event_and_repeats_none, kind="silent"),
     "killed servers": partial(an_outage_loses_no_event_and_repeats_none, kind="killed"),
     "revocation": revoke_names_an_offline_site_which_follows_later,
+    "clustered hub": a_site_reaches_a_hub_of_three_machines_after_a_revocation,
     "ls and rm": partial(ls_counts_waiting_events_and_rm_refuses_to_abandon_them, secure=False),
     "ls and rm with identities": partial(ls_counts_waiting_events_and_rm_refuses_to_abandon_them, secure=True),
     "hub down": add_while_the_hub_is_down_is_completed_by_running_it_again,

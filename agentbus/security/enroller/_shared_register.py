@@ -75,7 +75,7 @@ class SharedRegister:
         return self._voter_sets.newest
 
     def granter(self) -> bytes:
-        return self._replica.realm.granter
+        return self._replica.granter.key
 
     def snapshot(self) -> RealmSnapshot:
         if (stamp := file_stamp(self._folder / RECORDS)) != self._stamp:

@@ -36,7 +36,7 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
     former = [(former.key, former.role, former.until_s) for former in public.former]
     claims = account_claims(public.account, public.realm, nothing_stored, scopes, revoked, former, imports=imports)
     if state.uplinks:
-        claims["nats"]["mappings"] = domain_mappings(sorted(state.sites))
+        claims["nats"]["mappings"] = domain_mappings(sorted(state.sites), public.realm if state.servers > 1 else "")
     if public.batch_signatures:
         claims[BATCH_SIGNATURES] = True
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)

@@ -15,7 +15,7 @@ import asyncio
 import json
 import os
 import signal
-from asyncio.subprocess import Process
+from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -117,6 +117,20 @@ class MachineServer:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._process: Process | None = None
+
+    async def check(self, config: str) -> None:
+        """Raise `ConfigurationError` if nats-server would reject a configuration."""
+        name, binary = f"{UNPACKED}/candidate.conf", await asyncio.to_thread(find_server)
+        write_secret(self._folder / name, config)
+        process = await asyncio.create_subprocess_exec(
+            binary, "-t", "-c", name, cwd=self._folder, stdout=PIPE, stderr=STDOUT
+        )
+        output, _ = await process.communicate()
+        if process.returncode:
+            raise ConfigurationError(
+                f"nats-server rejects the configuration: {output.decode(errors='replace').strip()}. Correct "
+                "server.conf in the realm's folder, run agentbus realm push, and copy the machine file again."
+            )
 
     def reload(self, *, restart: bool) -> None:
         """Make the server use the changed files."""

@@ -125,11 +125,13 @@ class RealmFolder:
 
     def account_jwt(self, now_s: int) -> str:
         """Return the JWT of the users' account, newly signed with the operator's key."""
-        return users_account_jwt(self.state, self.offline, now_s)
+        return users_account_jwt(self.state, self.offline, max(now_s, self.public.issued_s))
 
     def write(self, state: RealmState, now_s: int) -> str:
         """Store a new state and the files derived from it, and return the new JWT of the users' account."""
-        now_s = max(now_s, state.public.issued_s)  # Members reject an account that is older than the one they know.
+        # Members reject an account that is older than the one they know. The account in an old machine file must be
+        # strictly older, or it would replace the current account when its server restarts.
+        now_s = max(now_s, state.public.issued_s + bool(state.machines))
         public = replace(state.public, issued_s=now_s)
         machines = machine_names(public.urls) if state.machines else ()
         for name in {*self.state.machines} - {*machines}:
@@ -163,6 +165,7 @@ class RealmFolder:
         `servers` is the number of servers whose storage the streams may use, by default all. `connections` is the
         number of clients that the account accepts.
         """
+        now_s = max(now_s, self.public.issued_s)  # The servers keep the newest JWT.
         return streams_account_jwt(self.state, self.offline, now_s, servers=servers, connections=connections)
 
     def accounts(self, jwt: str, now_s: int, *, full: bool, servers: int = 0, connections: int = 0) -> str:
@@ -427,8 +430,10 @@ def write_for_machines(folder: Path) -> None:
     with open_books(enroller) as register:  # The lock keeps a slow command from overwriting newer files.
         state = read_state(folder)
         jwt = read_secret(enroller / ACCOUNT_JWT, "run agentbus realm push").strip()
-        record = RealmRecord(state=state, account_jwt=jwt, granter=granting_key(join_key(enroller)).key)
-        write_records(enroller, record, register, signing_key(enroller, "operator"))
+        record = RealmRecord(state=state, account_jwt=jwt)
+        write_records(
+            enroller, record, granting_key(join_key(enroller)).key, register, signing_key(enroller, "operator")
+        )
         write_machine_files(folder, state)
 
 

@@ -23,23 +23,28 @@ def local_replica(realm: RealmFolder) -> RegisterReplica:
     return RegisterReplica(realm.public.operator, read_records(realm.enroller))
 
 
-async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bool:
     """Store the operator's records, so that all enrollers receive them. A realm without machine files has none.
+
+    Returns:
+        False if the join key has been replaced in another copy of the folder. The enrollers keep that newer key.
 
     Raises:
         NotConnected, Unauthorized: No server accepted the connection within `timeout_s`.
         StorageFailed: The register has no quorum, or no enroller has created it yet.
     """
     if not realm.state.machines:
-        return None
-    stream = RegisterStream(local_replica(realm))
+        return True
+    replica = local_replica(realm)
+    stream, own = RegisterStream(replica), replica.granter.key
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         with suppress(TimeoutError):
             async with asyncio.timeout(SHARE_S):
                 while True:
                     await stream.read(transport)
                     with suppress(Conflict):
-                        return await stream.write_missing(transport, time.time())
+                        await stream.write_missing(transport, time.time())
+                        return replica.granter.key == own
     raise StorageFailed(f"the register could not be updated within {SHARE_S:g} s")
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 from ...errors import ConfigurationError
@@ -18,8 +17,10 @@ from .._nkeys import KeyPair
 from ._identity_issuer import REENTRY_S
 from ._register_records import (
     BY_HAND,
+    GRANTER_KEY,
     REALM_KEY,
     UNREADABLE,
+    GranterRecord,
     NodeRecord,
     RealmRecord,
     entries_of,
@@ -52,15 +53,15 @@ def read_cache(enroller: Path) -> dict[str, bytes]:
     return {}
 
 
-def write_records(enroller: Path, realm: RealmRecord, register: RegistryFile, signer: KeyPair) -> None:
+def write_records(enroller: Path, realm: RealmRecord, granter: bytes, register: RegistryFile, signer: KeyPair) -> None:
     """Sign and write the operator's records. A record keeps its time unless its content has changed."""
     now_s, old = time.time(), dict[str, bytes]()
     with suppress(*UNREADABLE):
         old = {key: opened(key, record)[1] for key, record in read_records(enroller).items()}
-    before = RealmRecord.decode(old[REALM_KEY]) if REALM_KEY in old else None
-    if before is None or replace(realm, updated_s=before.updated_s).encode() != old[REALM_KEY]:
-        before = replace(realm, updated_s=max(now_s, before.updated_s + LATER_S if before else 0))
-    bodies = {REALM_KEY: before.encode()}
+    chosen = GranterRecord.decode(old[GRANTER_KEY]) if GRANTER_KEY in old else GranterRecord()
+    if chosen.key != granter:
+        chosen = GranterRecord(granter, max(now_s, chosen.updated_s + LATER_S))
+    bodies = {REALM_KEY: realm.encode(), GRANTER_KEY: chosen.encode()}
     for node in sorted({each.node for each in (*register.members, *register.tokens.values())}):
         key = BY_HAND + node
         previous = NodeRecord.decode(old[key]) if key in old else NodeRecord(entries=RegistryFile())

@@ -3,7 +3,8 @@
 ==================== ============ ================================================================================
 key                  writer       content
 ==================== ============ ================================================================================
-operator.realm       the operator ``realm.json``, the account with its revocations, and the public key of the tokens
+operator.realm       the operator ``realm.json``, and the account with its revocations
+operator.granter     the operator the public key that signs the grants of join tokens
 operator.node.NAME   the operator the node's enrolment by hand, and its one-time tokens
 node.NAME            enrollers    the node's key, its former keys, its used tokens and its entries in the quotas
 ==================== ============ ================================================================================
@@ -19,7 +20,7 @@ import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...errors import ConfigurationError, Unauthorized
 from .._nkeys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, Kind, public_nkey, verified
@@ -28,7 +29,7 @@ from ._jwt import decode, signing_keys
 from ._registry_file import RegistryFile, registry_as_json, registry_of_json
 from ._state_file import RealmState
 
-REALM_KEY, BY_HAND, NODE = "operator.realm", "operator.node.", "node."
+REALM_KEY, GRANTER_KEY, BY_HAND, NODE = "operator.realm", "operator.granter", "operator.node.", "node."
 UNREADABLE = (ValueError, KeyError, TypeError, AttributeError, zlib.error, ConfigurationError, Unauthorized)
 """The errors that reading a damaged or forged record can raise."""
 _DOMAIN = b"agentbus operator record v1\0"
@@ -74,24 +75,39 @@ class NodeRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RealmRecord:
-    """The realm's settings. `granter` is the public key that signs the grants of join tokens."""
+    """The realm's settings. Each change of the settings gives the account a later time, which orders these records."""
 
     state: RealmState
     account_jwt: str
-    granter: bytes
-    updated_s: float = 0.0
 
     def encode(self) -> bytes:
-        fields = [self.state.as_json(), self.account_jwt, self.granter.hex(), self.updated_s]
-        return zlib.compress(json.dumps(fields).encode())  # The account repeats the permissions for every key.
+        # The account repeats the permissions for every key.
+        return zlib.compress(json.dumps([self.state.as_json(), self.account_jwt]).encode())
 
     @classmethod
     def decode(cls, body: bytes) -> RealmRecord:
         """Raises one of `UNREADABLE`."""
-        state, jwt, granter, updated_s = json.loads(zlib.decompressobj().decompress(body, _MAX_BYTES))
-        return cls(
-            state=RealmState.of_json(state), account_jwt=jwt, granter=bytes.fromhex(granter), updated_s=float(updated_s)
-        )
+        state, jwt = json.loads(zlib.decompressobj().decompress(body, _MAX_BYTES))
+        return cls(state=RealmState.of_json(state), account_jwt=jwt)
+
+
+class GranterRecord(NamedTuple):
+    """The public key that signs the grants of join tokens, and the time at which the operator chose it.
+
+    It has a record of its own, so that a command in an old copy of the realm's folder cannot bring back old tokens.
+    """
+
+    key: bytes = b""
+    updated_s: float = -1.0
+
+    def encode(self) -> bytes:
+        return json.dumps([self.key.hex(), self.updated_s]).encode()
+
+    @classmethod
+    def decode(cls, body: bytes) -> GranterRecord:
+        """Raises one of `UNREADABLE`."""
+        key, updated_s = json.loads(body)
+        return cls(bytes.fromhex(key), float(updated_s))
 
 
 def signed(key: str, body: bytes, signer: KeyPair) -> bytes:

@@ -10,14 +10,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from operator import ge, gt
 
 from ...errors import ConfigurationError
 from ._record_files import LATER_S
 from ._register_records import (
     BY_HAND,
+    GRANTER_KEY,
     NODE,
     REALM_KEY,
     UNREADABLE,
+    GranterRecord,
     NodeRecord,
     RealmRecord,
     combined,
@@ -35,6 +38,7 @@ class RegisterReplica:
 
     Attributes:
         realm: The realm's newest settings.
+        granter: The newest key that signs the grants of join tokens.
         records: The serialized records, by key.
         changes: A number that grows with each change.
 
@@ -50,6 +54,7 @@ class RegisterReplica:
                 f"the operator's records are not valid ({error}). Run agentbus realm push"
             ) from None
         self.records = {REALM_KEY: records[REALM_KEY]}
+        self.granter = GranterRecord()
         self.changes = 0
         self._operator = operator
         self._parsed: dict[str, NodeRecord] = {}
@@ -63,39 +68,47 @@ class RegisterReplica:
         if REALM_KEY in records and self._merge_realm(records[REALM_KEY], stored=stored):
             # The keys that may sign have possibly changed, so all records must be checked again.
             known, self.records, self._parsed = self.records, {REALM_KEY: records[REALM_KEY]}, {}
-            self._merge_nodes(known, stored=False)
-            self._merge_nodes(self._stored, stored=True)
-        self._merge_nodes(records, stored=stored)
+            self.granter = GranterRecord()
+            self._merge_others(known, stored=False)
+            self._merge_others(self._stored, stored=True)
+        self._merge_others(records, stored=stored)
 
     def _merge_realm(self, record: bytes, *, stored: bool) -> bool:
         with suppress(*UNREADABLE):
             if record != self.records[REALM_KEY]:
                 realm = verified_realm(record, self._operator)
-                new, old = ((each.state.public.issued_s, each.updated_s) for each in (realm, self.realm))
+                new, old = realm.state.public.issued_s, self.realm.state.public.issued_s
                 if new > old or (stored and new == old):
                     self.realm = realm
                     self.changes += 1
                     return True
         return False
 
-    def _merge_nodes(self, records: Mapping[str, bytes], *, stored: bool) -> None:
+    def _merge_others(self, records: Mapping[str, bytes], *, stored: bool) -> None:
         for key, record in records.items():
-            if record == self.records.get(key) or (parsed := self._parse(key, record)) is None:
-                continue
-            new = _version(key, parsed)
-            old = _version(key, self._parsed[key]) if key in self._parsed else (-1.0, -1.0)
-            if new > old or (stored and new == old):  # Otherwise two enrollers would overwrite each other forever.
-                self.records[key], self._parsed[key] = record, parsed
-                self.changes += 1
+            if record != self.records.get(key):
+                with suppress(*UNREADABLE):
+                    if self._adopt(key, record, stored=stored):
+                        self.records[key] = record
+                        self.changes += 1
 
-    def _parse(self, key: str, record: bytes) -> NodeRecord | None:
-        with suppress(*UNREADABLE):
-            if key.startswith(NODE):
-                return NodeRecord.decode(record)
-            if key.startswith(BY_HAND):
-                signer, body = opened(key, record)
-                return NodeRecord.decode(body) if signer in self.realm.state.public.roles["operator"] else None
-        return None
+    def _adopt(self, key: str, record: bytes, *, stored: bool) -> bool:
+        """Parse a record, and keep the result if it is newer. Raises one of `UNREADABLE`."""
+        if not key.startswith(NODE):
+            signer, record = opened(key, record)
+            if signer not in self.realm.state.public.roles["operator"]:
+                return False
+        # Of two equally new records, the stream's record wins. Otherwise enrollers would overwrite each other forever.
+        wins = ge if stored else gt
+        if key == GRANTER_KEY and wins((granter := GranterRecord.decode(record)).updated_s, self.granter.updated_s):
+            self.granter = granter
+            return True
+        if key.startswith((NODE, BY_HAND)):
+            parsed = NodeRecord.decode(record)
+            if key not in self._parsed or wins(_version(key, parsed), _version(key, self._parsed[key])):
+                self._parsed[key] = parsed
+                return True
+        return False
 
     def forget_stream(self) -> None:
         """Forget which records the stream holds, because it must be read again."""
@@ -112,7 +125,7 @@ class RegisterReplica:
             self._stored.pop(key, None)
 
     def keep_s(self, key: str) -> float | None:
-        """Return when a record may be deleted, or None for the realm's record."""
+        """Return when a record may be deleted, or None if it is kept forever."""
         return self._parsed[key].keep_s if key in self._parsed else None
 
     def nodes(self) -> dict[str, NodeRecord]:

@@ -89,9 +89,11 @@ def _former(books: RegistryFile, before: tuple[Member, ...], now_s: float) -> tu
 
 def read_books(enroller: Path) -> RegistryFile:
     """Read the registry file without locking it. Raises `ConfigurationError`."""
-    path = enroller / BOOKS
-    if not path.exists():
-        return RegistryFile()
+    return read_register_file(enroller / BOOKS) if (enroller / BOOKS).exists() else RegistryFile()
+
+
+def read_register_file(path: Path) -> RegistryFile:
+    """Read a registry file that must exist. Raises `ConfigurationError`."""
     try:
         return registry_of_json(json.loads(read_secret(path, "create one with agentbus identity enroll --realm-dir")))
     except (ValueError, KeyError, TypeError, AttributeError):

@@ -55,7 +55,7 @@ async def streams_connection(realm: RealmFolder) -> AsyncGenerator[NatsTransport
     user = encode(system_user_claims(pair.public, "restore", now_s + MOVE_S), account, FOR_EVER_S + 1)
     claims = decode(realm.streams_jwt(now_s, connections=CONNECTIONS))
     claims["nats"]["revocations"]["*"] = FOR_EVER_S
-    opened = encode({**claims, "jti": ""}, realm.offline("operator", Kind.OPERATOR), now_s)
+    opened = encode({**claims, "jti": ""}, realm.offline("operator", Kind.OPERATOR), claims["iat"])
     subject = (
         "$SYS.REQ.CLAIMS.UPDATE" if realm.state.servers > 1 else f"$SYS.REQ.ACCOUNT.{account.public}.CLAIMS.UPDATE"
     )
@@ -69,4 +69,4 @@ async def streams_connection(realm: RealmFolder) -> AsyncGenerator[NatsTransport
     finally:
         await asyncio.sleep(min(1.0, now_s + 1 - time.time()))  # Of two JWTs, the servers keep the newer one.
         now_s = int(time.time())
-        await push(realm, realm.account_jwt(now_s), now_s, timeout_s=TIMEOUT_S, streams=True)
+        await push(realm, realm.sign_anew(now_s), now_s, timeout_s=TIMEOUT_S, streams=True)

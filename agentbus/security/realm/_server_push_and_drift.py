@@ -58,6 +58,8 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
         for account, claims in accounts.items():
             subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{account}.CLAIMS.UPDATE"
             answers += await ask(transport, subject, claims.encode(), realm.state.servers, timeout_s)
+        if realm.state.sites and not full:
+            await _reconnect_uplinks(transport, realm.public.account, timeout_s)
     taken: list[str] = []
     for answer in answers:
         told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
@@ -65,6 +67,16 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
             raise Unauthorized(f"a server rejected the account: {told.get('description', 'no reason given')}")
         taken.append(_name(answer))
     return sorted({name for name in taken if taken.count(name) == len(accounts)})
+
+
+async def _reconnect_uplinks(transport: NatsTransport, account: str, timeout_s: float) -> None:
+    """Make the sites dial a single server again, which restores its mappings. See `domain_mappings`."""
+    for answer in await ask(transport, "$SYS.REQ.SERVER.PING.LEAFZ", b"", 1, timeout_s):
+        leaves: list[dict[str, Any]] = answer.get("data", {}).get("leafs") or []
+        for leaf in leaves:
+            if leaf["account"] == account:
+                kick = f"$SYS.REQ.SERVER.{answer['server']['id']}.KICK"
+                await ask(transport, kick, json.dumps({"cid": leaf["id"]}).encode(), 1, timeout_s)
 
 
 async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:

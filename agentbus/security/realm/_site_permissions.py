@@ -12,7 +12,7 @@ the other sites, nor the hub's dead letters, claims or history. It cannot reach 
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterable
 from dataclasses import replace
 
 from ...messaging._site_placement import HUB
@@ -55,22 +55,20 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     }
 
 
-def domain_mappings(sites: Collection[str]) -> dict[str, list[dict[str, object]]]:
+def domain_mappings(sites: Iterable[str], hub_cluster: str) -> dict[str, list[dict[str, object]]]:
     """Return the mappings with which each place answers the requests for its own JetStream domain.
 
     nats-server adds such mappings to the users' account when an uplink connects, and removes them whenever the account
-    changes, for example by a revocation. The account must therefore contain them. A mapping can be limited to a
-    cluster, and a site's server counts as a cluster that has the server's name.
+    changes, for example by a revocation. The account must therefore contain them. Each mapping is limited to one
+    cluster, and a site's server counts as a cluster that has the server's name. A hub with a single server has no
+    cluster name, so `push` reconnects its uplinks instead.
     """
-    mappings: dict[str, list[dict[str, object]]] = {}
-    for suffix, target in _DOMAIN_SUBJECTS.items():
-        at_hub = f"{_HUB_API}.{suffix}"
-        mappings[at_hub] = [{"subject": target, "weight": 100}]
-        for site in sites:
-            only_there = {"weight": 100, "cluster": server_name(site)}
-            mappings[at_hub].append({"subject": at_hub, **only_there})
-            mappings[f"$JS.{site}.API.{suffix}"] = [{"subject": target, **only_there}]
-    return mappings
+    clusters = {site: server_name(site) for site in sites} | ({HUB: hub_cluster} if hub_cluster else {})
+    return {
+        f"$JS.{domain}.API.{suffix}": [{"subject": target, "weight": 100, "cluster": cluster}]
+        for domain, cluster in clusters.items()
+        for suffix, target in _DOMAIN_SUBJECTS.items()
+    }
 
 
 def _also_at_hub(subjects: tuple[str, ...]) -> list[str]:

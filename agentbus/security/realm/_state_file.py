@@ -129,7 +129,9 @@ def read_state(folder: Path) -> RealmState:
     """Reads ``realm.json`` in a folder. Raises `ConfigurationError`."""
     text = read_secret(folder / REALM, "create a realm with agentbus realm init")
     try:
-        machines = json.loads(read_secret(folder / MACHINES, "")) if (folder / MACHINES).exists() else {}
+        machines: dict[str, Any] = (
+            json.loads(read_secret(folder / MACHINES, "")) if (folder / MACHINES).exists() else {}
+        )
         return RealmState.of_json({**machines, **json.loads(text)})
     except (ValueError, TypeError) as error:
         raise ConfigurationError(f"{folder / REALM}: {error}") from None

@@ -4,6 +4,7 @@ import os
 import signal
 
 import pytest
+from structlog.testing import capture_logs
 
 from agentbus.errors import Busy
 from agentbus.security import KeyPair
@@ -11,6 +12,7 @@ from agentbus.security.realm._server_push_and_drift import ask_servers, server_d
 from agentbus.security.realm._site_folders import make_hub
 from tests.cli.commands import agentbus
 from tests.nats_server import free_port
+from tests.waiting import until
 
 from .fleet import DAY_S, Fleet, eventually, now
 
@@ -81,3 +83,13 @@ async def test_doctor_reports_that_no_enroller_runs(fleet):
 async def test_file_of_a_running_server_is_refused_on_another_machine(fleet, tmp_path):
     ended = await agentbus("server", str(fleet.file()), "--data", str(tmp_path / "other"))
     assert (ended.status, "which is already running" in ended.err) == (1, True)
+
+
+async def test_file_with_a_mistyped_setting_is_not_applied(fleet):
+    config, before = fleet.realm.server() / "server.conf", (fleet.data() / "machine/server.conf").read_text()
+    config.write_text(config.read_text().replace('"store_dir"', '"sync_intervall": "1s", "store_dir"'))
+    fleet.realm.sign_anew(now())
+    with capture_logs() as logs:
+        fleet.copy_file()
+        await until(lambda: any('unknown field "sync_intervall"' in each.get("why", "") for each in logs))
+    assert (fleet.data() / "machine/server.conf").read_text() == before

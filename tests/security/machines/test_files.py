@@ -14,6 +14,7 @@ from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._certificates import end_of, hosts_of, key_pin
 from agentbus.security.realm._join_token import JoinToken, check_token_proof, granting_key
+from agentbus.security.realm._jwt import decode
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._machine_server import default_data_folder, locked_data_folder, unpack
 from agentbus.security.realm._operator_folder import join_key
@@ -241,3 +242,10 @@ def test_init_refuses_a_port_that_leaves_no_room_for_the_cluster(tmp_path, capsy
     assert main(["realm", "init", str(tmp_path / "prod"), "--host=a", "--host=b", "--host=c", "--port=64000"]) == 1
     assert "also use port 66000" in capsys.readouterr().err
     assert not (tmp_path / "prod").exists()
+
+
+def test_each_change_gets_a_later_account_even_after_a_wrong_clock(three):
+    realm, _ = three
+    times = [decode(realm.sign_anew(at_s))["iat"] for at_s in (now() + DAY_S, now(), now())]
+    assert times == [times[0], times[0] + 1, times[0] + 2]
+    assert decode(realm.streams_jwt(now()))["iat"] == times[-1]

@@ -65,18 +65,22 @@ async def test_conversion_keeps_members_tokens_quotas_and_the_renewal_of_operato
         assert (await fleet.until_voters("member", "unused", "second")).number > before.number
 
 
-async def test_conversion_takes_members_from_the_voter_set_if_the_register_is_elsewhere(tmp_path):
+@pytest.mark.parametrize("given", [True, False])
+async def test_conversion_keeps_the_members_of_an_enroller_that_ran_elsewhere(tmp_path, given):
     fleet = older(tmp_path)
     make_token(fleet.realm, tmp_path / "once", node="guest", role="agent", names=(), until_s=time.time() + DAY_S)
     shutil.copytree(fleet.realm.enroller, tmp_path / "elsewhere")
+    fleet.by_hand("admin", "operator")
+    options = ["--register", str(tmp_path / "elsewhere/register.json")] if given else []
     async with serve_realm(fleet.realm, now_s=now()):
         async with enroller_of(tmp_path / "elsewhere"):
             await fleet.admitted("member")
             await fleet.until_voters("member")
-        converted = await agentbus("realm", "push", str(fleet.realm.folder), "--machines")
-    assert "register.json was older" in converted.err
+        converted = await agentbus("realm", "push", str(fleet.realm.folder), "--machines", *options)
+    assert ("was older" in converted.err, converted.status) == (not given, 0)
     register = json.loads((fleet.realm.enroller / "register.json").read_text())
-    assert ("member" in [each["node"] for each in register["members"]], register["tokens"]) == (True, {})
+    assert sorted(each["node"] for each in register["members"]) == ["admin", "enroller", "joiner", "member"]
+    assert len(register["tokens"]) == given
 
 
 async def test_realm_of_thirteen_months_works_again_after_a_renewal(tmp_path):

@@ -12,8 +12,10 @@ from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security._enrolment_renewal import NewcomerEvidence, renewed
 from agentbus.security.enroller import _presence
 from agentbus.security.enroller._one_time_tokens import make_token, read_token
+from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._operator_folder import join_key, replace_join_key
+from agentbus.security.realm._operator_records import share
 from agentbus.security.realm._record_files import read_cache, read_records
 
 from .fleet import DAY_S, Fleet, eventually, now
@@ -88,8 +90,11 @@ async def test_replaced_token_stops_on_all_enrollers_and_members_continue(fleet)
     member = await fleet.admitted("member", evidence=old)
     await fleet.admitted("by-key", evidence=old_key)
     await fleet.add_enrollers(2)
+    stale = RealmFolder(shutil.copytree(fleet.realm.folder, fleet.folder / "stale"))
     replace_join_key(fleet.realm.folder)
     await fleet.share()
+    stale.sign_anew(now())
+    assert not await share(stale, now())
     for index in range(4):
         for evidence in (old, old_key):
             with pytest.raises(Refused, match="has been replaced"):

@@ -193,6 +193,10 @@ async def _check_replicas(
         yield Diagnosis(
             "server", f"The streams' replicas could not be checked. {state.error}", "Read the servers' logs."
         )
+    for server in state.servers:
+        if server.online and server.name in state.offline:
+            remedy = "Read its log. After a full disk, free some space and restart the server."
+            yield Diagnosis("server", f"Server {server} runs, but its replicas are offline.", remedy)
     for stream in state.underreplicated:
         problem = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
         yield Diagnosis("stream", problem, f"Run: {cluster_command(arguments, state.wanted_replicas)}")

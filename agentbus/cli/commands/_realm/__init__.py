@@ -185,6 +185,12 @@ def _push_words(parser: ArgumentParser) -> None:
         help="convert an older realm: write a file for each machine, and move the register of members to the servers. "
         "Stop the realm's enroller first",
     )
+    parser.add_argument(
+        "--register",
+        type=Path,
+        metavar="FILE",
+        help="with --machines: the register.json of an enroller that ran from a copy of the folder enroller/",
+    )
 
 
 def _push(arguments: Namespace) -> int:
@@ -197,7 +203,9 @@ def _push(arguments: Namespace) -> int:
     now_s = int(time())
     there = take_over(realm, now_s)
     converts = arguments.machines and not realm.state.machines
-    if converts and not asyncio.run(convert(realm, now_s)):
+    if arguments.register and not converts:
+        raise UsageError("--register is only for the conversion of an older realm with --machines")
+    if converts and not asyncio.run(convert(realm, now_s, other=arguments.register)):
         note(
             "warning: register.json was older than the realm's voter set. The missing members were taken from the "
             "voter set, and all one-time tokens were dropped, because they may have been used."

@@ -76,7 +76,11 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
 
     configure_logs("error")
     try:
-        asyncio.run(share(realm, int(time()), timeout_s=timeout_s))
+        if not asyncio.run(share(realm, int(time()), timeout_s=timeout_s)):
+            note(
+                f"warning: the join key was replaced in another copy of {realm.folder}, so this copy's join tokens do "
+                "not work. Use that copy, or run agentbus realm join-token with --replace."
+            )
     except ConnectionFailed as error:
         command = shell_command("agentbus", "realm", "push", realm.folder)
         why = "no server could be reached" if isinstance(error, NotConnected) else str(error)
