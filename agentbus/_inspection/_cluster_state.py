@@ -12,12 +12,13 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from ..messaging._realm_streams import realm_streams
 from ..transports.nats._jetstream import ApiError
+from ..transports.nats._snapshots import until_replicated
 from ..transports.nats._transport import NatsTransport
 from ._queries import CommandConnection
 
@@ -53,7 +54,6 @@ class StreamStatus:
         servers: The servers that hold a replica.
         offline: Those of `servers` that are offline.
         lag: The number of operations by which the slowest replica that is online is behind the leader.
-        behind: The servers that are online, but whose replica is not current.
     """
 
     name: str
@@ -65,7 +65,6 @@ class StreamStatus:
     servers: tuple[str, ...] = ()
     offline: tuple[str, ...] = ()
     lag: int = 0
-    behind: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +131,28 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     return ClusterState([servers[name] for name in sorted(servers)], streams, error)
 
 
+async def incomplete_streams(link: CommandConnection, state: ClusterState, timeout_s: float) -> list[str]:
+    """Return the streams of which a server does not have a complete copy within `timeout_s`.
+
+    A leader reports a replica as current while that replica waits to be copied. Each server is therefore asked, through
+    a temporary consumer. If this user may not create a consumer, the leader's report counts.
+    """
+
+    async def is_complete(stream: StreamStatus) -> bool:
+        try:
+            async with asyncio.timeout(timeout_s):
+                await until_replicated(cast("NatsTransport", link.transport), stream.name)
+        except (Unauthorized, ApiError):
+            return not stream.lag
+        except (TimeoutError, StorageFailed):
+            return False
+        return True
+
+    streams = [stream for stream in state.streams if stream.replicas > 1 and stream.leader]
+    complete = await asyncio.gather(*map(is_complete, streams))
+    return [stream.name for stream, done in zip(streams, complete, strict=True) if not done]
+
+
 async def call_jetstream(
     link: CommandConnection, call: str, request: Mapping[str, Any], timeout_s: float
 ) -> dict[str, Any]:
@@ -195,7 +216,6 @@ def _stream_status(info: Mapping[str, Any], own_server: str, offline_servers: Co
         servers=tuple(sorted({leader, *(each["name"] for each in followers)} - {""})),
         offline=tuple(offline),
         lag=max((each.get("lag", 0) for each in followers if each["name"] not in offline), default=0),
-        behind=tuple(each["name"] for each in followers if not each.get("current") and each["name"] not in offline),
     )
 
 

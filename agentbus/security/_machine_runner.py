@@ -18,6 +18,7 @@ from .realm._machine_server import (
     check_not_running,
     default_data_folder,
     locked_data_folder,
+    newer_file,
     unpack,
 )
 from .realm._server_config import needs_restart
@@ -56,6 +57,7 @@ class Machine:
         """
         first: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         with locked_data_folder(self.data):
+            self.file = self._newest(self.file)
             await check_not_running(self.file)
             unpack(self.file, self.data, enroller=self._has_enroller)
             serving = asyncio.create_task(self._server.run(lambda pid: None if first.done() else first.set_result(pid)))
@@ -71,6 +73,13 @@ class Machine:
                 await _cancel(self._enrolling)
                 await _cancel(serving)
 
+    def _newest(self, given: MachineFile) -> MachineFile:
+        if (used := newer_file(given, self.data)) is None:
+            return given
+        remedy = "copy the current file from the realm's folder"
+        self._log.warning("the machine file is ignored, because it is older than the file in use", remedy=remedy)
+        return used
+
     def _start_enroller(self) -> None:
         if self._has_enroller:
             folder = self.data / UNPACKED / "enroller"
@@ -82,7 +91,7 @@ class Machine:
             return
         self._stamp, old = stamp, self.file.files
         try:
-            changed = MachineFile.load(self._path)
+            changed = self._newest(MachineFile.load(self._path))
             if changed == self.file:
                 return
             if changed.files["server.conf"] != old["server.conf"]:

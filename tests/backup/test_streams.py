@@ -263,3 +263,10 @@ async def test_a_failed_backup_leaves_the_previous_file_and_no_other(old, realm,
     with pytest.raises(Interrupted):
         await back_up(old.url, realm, file, interrupt_at("_b"))
     assert {path: path.read_bytes() for path in file.parent.iterdir()} == {file: b"previous"}
+
+
+def test_backup_removes_the_file_of_a_killed_backup_but_not_of_a_running_one(tmp_path):
+    (tmp_path / ".b[1].killed.partial").write_bytes(b"secret")
+    with atomic_file(tmp_path / "b[1]") as first, atomic_file(tmp_path / "b[1]"):
+        first.write(b"first")
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"b[1]": b"first"}

@@ -34,7 +34,7 @@ async def run_enroller(folder: Path, number: int, valid_s: int) -> NoReturn:
     while True:
         began_s = loop.time()
         try:
-            await _run_once(folder, number, valid_s)
+            await _run_once(folder, number, valid_s, own_server=failures < 2)
         except AgentBusError as error:
             log.warning("the enroller failed and will be restarted", why=str(error))
         except Exception as error:  # The server must keep running.
@@ -43,11 +43,13 @@ async def run_enroller(folder: Path, number: int, valid_s: int) -> NoReturn:
         await asyncio.sleep(backoff_s(failures, FIRST_PAUSE_S, MAX_PAUSE_S))
 
 
-async def _run_once(folder: Path, number: int, valid_s: int) -> None:
+async def _run_once(folder: Path, number: int, valid_s: int, *, own_server: bool) -> None:
+    """Without `own_server`, use any server, because a machine behind NAT may not reach its own public address."""
     enroller, pair = Enroller(folder, valid_s=valid_s), KeyPair.create()
     storage = enroller._storage  # pyright: ignore[reportPrivateUsage]
     identity = Identity(_issued(storage, pair, number))
-    async with Node(storage.state.public.urls[number - 1], identity=identity, agents={ROLE: enroller}) as node:
+    url = storage.state.public.urls[number - 1] if own_server else None
+    async with Node(url, identity=identity, agents={ROLE: enroller}) as node:
         running = asyncio.ensure_future(node.run())
         try:
             while not (await asyncio.wait([running], timeout=CHECK_S))[0]:

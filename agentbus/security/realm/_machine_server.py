@@ -34,6 +34,7 @@ from ._machine_files import MachineFile
 from ._server_process import end_with_parent
 
 UNPACKED = "machine"
+IN_USE = f"{UNPACKED}/in-use.server"
 OWNER = "jetstream/agentbus.json"
 """Names the server that has written the data, so that no other server deletes them."""
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.5, 10.0
@@ -87,9 +88,9 @@ def unpack(machine: MachineFile, folder: Path, *, enroller: bool) -> None:
     """Write a machine's files into its data folder. Raises `ConfigurationError` if they do not fit the data."""
     state = machine.state
     owner = {"account": state.public.account, "number": machine.number, "clustered": state.servers > 1}
-    found, issued_s = owner, 0
+    found = owner
     with suppress(OSError, ValueError):
-        found, issued_s = json.loads((folder / OWNER).read_text())
+        found = json.loads((folder / OWNER).read_text())
     if found == {**owner, "clustered": False} != owner:
         raise ConfigurationError(
             f"{folder} holds the data of a single server, which nats-server would delete when it joins a cluster. Run "
@@ -99,16 +100,25 @@ def unpack(machine: MachineFile, folder: Path, *, enroller: bool) -> None:
         raise ConfigurationError(
             f"{folder} holds the data of another server or another realm. Choose another folder with --data."
         )
-    if state.public.issued_s < issued_s:  # An old file may list a stolen server, or keys that have been replaced.
-        raise ConfigurationError(
-            "the machine file is older than the file that this machine has used before. Copy the current file from the "
-            "realm's folder."
-        )
     texts = {f"{UNPACKED}/{name}": text for name, text in machine.files.items() if enroller or "/" not in name}
-    for name, text in {**texts, OWNER: json.dumps([owner, state.public.issued_s])}.items():
+    for name, text in {**texts, OWNER: json.dumps(owner)}.items():
         with suppress(OSError):  # `write_secret` reports the cause.
             (folder / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_secret(folder / name, text)
+    machine.save(folder / IN_USE)
+
+
+def newer_file(machine: MachineFile, folder: Path) -> MachineFile | None:
+    """Return the file that this machine has last used, if that file is newer than `machine`.
+
+    An old file may list a stolen server, or keys that have been replaced.
+    """
+    with suppress(ConfigurationError):
+        used = MachineFile.load(folder / IN_USE)
+        given, known = machine.state.public, used.state.public
+        if (used.number, known.account) == (machine.number, given.account) and known.issued_s > given.issued_s:
+            return used
+    return None
 
 
 class MachineServer:

@@ -21,8 +21,9 @@ _PINGS = {"ping_interval": "2s", "ping_max": 2}
 default of half a minute, so that its clients can be reached on other servers."""
 _CLIENT_PINGS = {"ping_interval": "5s", "ping_max": 2}
 """A silent client is dropped after about 15 s instead of several minutes. Until then, it still gets requests."""
-_SYNC = {"sync_interval": "always"}
-"""A server that loses its power must not forget writes that it has acknowledged to the other servers."""
+_SYNC = {"sync_interval": "always", "max_outstanding_catchup": 4 << 20}
+"""The storage settings of a new cluster. A server that loses its power must not forget writes that it has acknowledged.
+The data for an empty replica must not delay the pings on a slow link, or the servers would drop each other."""
 _MACHINE_TLS = {"cert_file": "machine/machine.pem", "key_file": "machine/machine.key", "ca_file": "machine/ca.pem"}
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 _SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")

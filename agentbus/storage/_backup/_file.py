@@ -11,6 +11,7 @@ A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A r
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import json
 import os
@@ -22,7 +23,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
 
-from ..._file_operations import sync_path
+from ..._file_operations import lock, sync_path
 from ...errors import ConfigurationError
 
 MAGIC = b"agentbus backup 1\n"
@@ -115,18 +116,28 @@ def atomic_file(path: Path) -> Generator[BinaryIO]:
         raise ConfigurationError(f"{path} is not a regular file. Give the name of the backup file.")
     path, temporary = path.resolve(), ""
     try:
+        _remove_abandoned(path)
         descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".partial", dir=path.parent)
         with open(descriptor, "wb") as file:
+            lock(descriptor)
             yield file
             file.flush()
             os.fsync(descriptor)
-        os.replace(temporary, path)
+            os.replace(temporary, path)
         sync_path(path.parent)
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be written: {error.strerror}. Choose another folder.") from None
     finally:
         with suppress(OSError):
             os.unlink(temporary)
+
+
+def _remove_abandoned(path: Path) -> None:
+    """Delete the temporary files of killed backups to this path. A running backup holds a lock on its file."""
+    for partial in path.parent.glob(f".{glob.escape(path.name)}.*.partial"):
+        with suppress(OSError), partial.open("rb") as file:
+            if lock(file.fileno()):
+                partial.unlink()
 
 
 class BackupReader:

@@ -16,7 +16,7 @@ from agentbus.security.realm._certificates import end_of, hosts_of, key_pin
 from agentbus.security.realm._join_token import JoinToken, check_token_proof, granting_key
 from agentbus.security.realm._jwt import decode
 from agentbus.security.realm._machine_files import MachineFile
-from agentbus.security.realm._machine_server import default_data_folder, locked_data_folder, unpack
+from agentbus.security.realm._machine_server import default_data_folder, locked_data_folder, newer_file, unpack
 from agentbus.security.realm._operator_folder import join_key
 from agentbus.security.realm._operator_records import local_replica
 from agentbus.security.realm._record_files import read_records
@@ -221,13 +221,13 @@ def test_doctor_reports_only_a_clock_that_is_certainly_wrong():
     ]
 
 
-def test_older_machine_file_is_refused(three, tmp_path):
+def test_older_machine_file_gives_way_to_the_file_in_use(three, tmp_path):
     realm, _ = three
     old = machine(realm, "a")
     realm.sign_anew(now() + 5)
     unpack(machine(realm, "a"), tmp_path / "data", enroller=False)
-    with pytest.raises(ConfigurationError, match="older than the file that this machine has used"):
-        unpack(old, tmp_path / "data", enroller=False)
+    assert newer_file(old, tmp_path / "data") == machine(realm, "a")
+    assert newer_file(machine(realm, "a"), tmp_path / "data") is None
 
 
 def test_machine_files_survive_a_command_of_an_earlier_release(three):

@@ -4,7 +4,7 @@ LAG is the number of operations by which the slowest running replica is behind t
 changed while they are in use, and the command never lowers a setting.
 
 In a realm with identities, give the realm's folder or an operator's identity. The exit status is 1 if a server or a
-stream is offline, or if a stream has fewer replicas than the cluster allows, up to three.
+stream is offline, if a replica is not current, or if a stream has fewer replicas than the cluster allows, up to three.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
-from agentbus._inspection._cluster_state import ClusterState, StreamStatus, read_cluster
+from agentbus._inspection._cluster_state import ClusterState, StreamStatus, incomplete_streams, read_cluster
 from agentbus.errors import StorageFailed, Unauthorized
 
 from ..._common_options import add_link, seconds
@@ -77,13 +77,18 @@ def _stream_size(text: str) -> tuple[str, int]:
 
 def execute(arguments: Namespace) -> int:
     try:
-        realm, state = asyncio.run(_change_and_read(arguments))
+        realm, state, copying = asyncio.run(_change_and_read(arguments))
     except Unauthorized as error:
         if arguments.folder is None and arguments.identity is None:
             raise
         remedy = "Use an operator's identity. If an earlier version created the realm, run agentbus realm push DIR."
         raise Unauthorized(f"{str(error).rstrip('.')}. {remedy}") from None
     problems = _problems(state, arguments)
+    if copying:
+        problems.append(
+            f"Some replicas of these streams are not current yet: {', '.join(copying)}. Do not stop a server until "
+            "they are current."
+        )
     if arguments.json:
         servers, streams = [*map(asdict, state.servers)], [*map(asdict, state.streams)]
         record({"realm": realm, "servers": servers, "streams": streams, "problems": problems})
@@ -95,30 +100,28 @@ def execute(arguments: Namespace) -> int:
         table(columns, [*map(_row, state.streams)], numbers=("SIZE", "LIMIT", "REPLICAS", "LAG"))
         for problem in problems:
             note(problem)
-        if behind := ", ".join(sorted({name for stream in state.streams for name in stream.behind})):
-            note(f"Some replicas on {behind} are not current yet. Do not stop another server until they are.")
-        elif state.streams and not problems:
+        if state.streams and not problems:
             note("All servers are online, and all replicas are current.")
     if not state.streams and not state.error:
         note(f"The realm {realm} has no streams on these servers.")
     return 1 if problems else 0
 
 
-async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState]:
+async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState, list[str]]:
+    """Return the realm's name, its state, and the streams that are still being copied."""
     timeout_s = arguments.timeout
     async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
         read_state = partial(read_cluster, link, realm, timeout_s, urls)
         state = await read_state()
-        if not arguments.replicas and not arguments.max_bytes:
-            return realm, state
-        if state.error:
-            raise StorageFailed(state.error)
-        await apply_changes(
-            link, planned_changes(state, realm, arguments.replicas, dict(arguments.max_bytes)), timeout_s
-        )
-        if arguments.replicas:
-            await until_current(link, state, read_state, timeout_s, arguments.wait)
-        return realm, await read_state()
+        if arguments.replicas or arguments.max_bytes:
+            if state.error:
+                raise StorageFailed(state.error)
+            changes = planned_changes(state, realm, arguments.replicas, dict(arguments.max_bytes))
+            await apply_changes(link, changes, timeout_s)
+            if arguments.replicas:
+                await until_current(link, state, read_state, timeout_s, arguments.wait)
+            state = await read_state()
+        return realm, state, [] if state.offline else await incomplete_streams(link, state, timeout_s)
 
 
 def _row(stream: StreamStatus) -> tuple[str, ...]:

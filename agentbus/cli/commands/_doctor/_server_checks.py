@@ -49,13 +49,20 @@ async def enroller_findings(
     link: CommandConnection, realm: RealmFolder, services: Sequence[Service]
 ) -> AsyncIterator[Diagnosis]:
     """Find out whether an enroller runs, and whether a cluster with machine files depends on a single enroller."""
+    from agentbus.security.enroller._enrolment_decisions import machine_node
     from agentbus.security.realm._permissions import ENROL_TYPE
     from agentbus.security.realm._server_push_and_drift import has_responders
 
     machines = realm.state.machines
     remedy = "Run agentbus server FILE without --no-enroller on each machine." if machines else "Start the enroller."
+    own = {machine_node(number): name for number, name in enumerate(machines, 1)}
     nodes = {each.node for each in services if each.name == "enroller"}
     if not await has_responders(cast("NatsTransport", link.transport), f"{realm.public.realm}.any.{ENROL_TYPE}"):
         yield Diagnosis("node", "No enroller answers, so no node can join, and identities will expire.", remedy)
+    elif nodes & own.keys():
+        for node in sorted(own.keys() - nodes):
+            yield Diagnosis(
+                "node", f"The enroller of {own[node]} does not answer.", f"{remedy} Read that command's log."
+            )
     elif len(nodes) == 1 and len(machines) > 1:
         yield Diagnosis("node", f"Only the node {nodes.pop()} runs an enroller, so all renewals depend on it.", remedy)
