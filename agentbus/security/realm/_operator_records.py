@@ -48,6 +48,15 @@ async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bo
     raise StorageFailed(f"the register could not be updated within {SHARE_S:g} s")
 
 
+async def undelivered(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[str]:
+    """Return the keys of the operator's records that the register lacks. Raises as `share` does."""
+    replica = local_replica(realm)
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        await RegisterStream(replica).read(transport)
+    replica.expire(now_s)
+    return replica.unstored()
+
+
 async def read_register(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> RegistryFile:
     """Read all members from the servers. Raises as `share` does."""
     replica = local_replica(realm)

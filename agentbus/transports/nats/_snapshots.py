@@ -183,17 +183,18 @@ async def restore_snapshot(transport: NatsTransport, config: Json, state: Json, 
 
 
 async def until_replicated(transport: NatsTransport, name: str) -> None:
-    """Wait until each server has its copy of a restored stream and of its durable consumers. Raises `StorageFailed`.
+    """Wait until each server has its copy of a stream and of its durable consumers. Raises `StorageFailed`.
 
     For several seconds after a restore, the leader reports replicas as current although they are still empty. If the
     servers were stopped then, an empty replica could become the leader. Each server is therefore asked directly.
     """
     time = asyncio.get_running_loop().time
     ends: dict[str, int] = {}  # the last sequence number of each server
-    deadline, last_lag = time() + READY_S, 0
+    deadline, last_lag, last = time() + READY_S, 0, 0
     while time() < deadline:
         stream = await call(transport, f"STREAM.INFO.{name}")
-        replicas, last = stream["config"]["num_replicas"], stream["state"]["last_seq"]
+        replicas = stream["config"]["num_replicas"]
+        last = last or stream["state"]["last_seq"]  # Later messages do not count, because the stream may be in use.
         if replicas == 1:
             return
         if _is_current(stream, replicas):

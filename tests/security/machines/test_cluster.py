@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 
 from agentbus.errors import Busy
 from agentbus.security import KeyPair
+from agentbus.security.realm._operator_folder import replace_join_key
 from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
 from agentbus.security.realm._site_folders import make_hub
 from tests.cli.commands import agentbus
@@ -72,12 +73,16 @@ async def test_doctor_finds_an_outdated_machine_file_and_the_copy_makes_a_hub(fl
     assert (await fleet.admitted("later")).realm.sites == {"north": 2 * DAY_S}
 
 
-async def test_doctor_reports_that_no_enroller_runs(fleet):
+async def test_doctor_reports_a_missing_enroller_and_an_undelivered_token(fleet):
     await fleet.admitted("member")
     await fleet.stop(1)
     await fleet.start(enroller=False)
+    replace_join_key(fleet.realm.folder)
     found = await agentbus("doctor", str(fleet.realm.folder), "--json")
-    assert [each["problem"].partition(",")[0] for each in found.objects] == ["No enroller answers"]
+    assert [each["problem"].partition(",")[0] for each in found.objects] == [
+        "No enroller answers",
+        "The enrollers have not received all changes to the realm's folder.",
+    ]
 
 
 async def test_file_of_a_running_server_is_refused_on_another_machine(fleet, tmp_path):

@@ -44,7 +44,7 @@ from ..._operator_connection import cluster_command, operator_link, realm_folder
 from ..._output import line, note, record
 from ._diagnosis import Diagnosis
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
-from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings
+from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings, register_findings
 
 TIMEOUT_S = 2.0
 _INCOMPLETE_RESTORE = Diagnosis(
@@ -151,6 +151,8 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
                 yield finding
         async for finding in enroller_findings(link, realm, services):
+            yield finding
+        async for finding in register_findings(realm, now_s, push):
             yield finding
         specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
         async for finding in _check_streams(

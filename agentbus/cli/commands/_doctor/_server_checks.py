@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._queries import CommandConnection
+from agentbus.errors import ConnectionFailed
 from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports.nats._transport import NatsTransport
 
@@ -43,6 +45,15 @@ def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, an
         if (skew_s := max(asked_s - theirs_s, theirs_s - answered_s)) > MAX_SKEW_S:
             problem = f"The clock of server {name} differs from this computer's clock by at least {skew_s:.0f} s."
             yield Diagnosis("server", problem, "Synchronize all clocks, or nodes will reject one another's messages.")
+
+
+async def register_findings(realm: RealmFolder, now_s: int, push: str) -> AsyncIterator[Diagnosis]:
+    """Find changes, such as replaced join tokens, that were made while the register could not be reached."""
+    from agentbus.security.realm._operator_records import undelivered
+
+    with suppress(ConnectionFailed):  # The other checks report why the register cannot be read.
+        if realm.state.machines and await undelivered(realm, now_s):
+            yield Diagnosis("permissions", "The enrollers have not received all changes to the realm's folder.", push)
 
 
 async def enroller_findings(

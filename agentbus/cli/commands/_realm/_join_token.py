@@ -46,7 +46,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.replace:
         replace_join_key(realm.folder)
         delivered = shared(realm, "The earlier tokens still work")
-        copy_machine_files(realm, "New join tokens work at once, but the new join key does not.")
+        copy_machine_files(realm, "The enrollers accept --join-key only after they have the new key.")
         if not realm.state.machines:
             note(f"If the enroller runs from a copy of {realm.enroller}, copy the new join.key there.")
     token = new_token(realm, names)
