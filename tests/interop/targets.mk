@@ -28,12 +28,12 @@ WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(V
 # `network-tools`.
 INTEROP_WAITING := sites partitions workers
 # These targets use one CPU core each, so two of them run at a time. The longest come first.
-INTEROP_ONE_CORE := llama clients torch gateways hub traffic prometheus wasi deployment
+INTEROP_ONE_CORE := torch clients llama gateways hub traffic prometheus wasi deployment
 # These targets use all cores, so they run alone.
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
-.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install wasi-compiler chromium network-tools optimized-venv $(INTEROP_TARGETS)
+.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install interop-install-programs wasi-compiler chromium network-tools optimized-venv $(INTEROP_TARGETS)
 
 ##@ Tests with large packages or other programs
 
@@ -41,7 +41,9 @@ interop: $(INTEROP_TARGETS)  ## all tests that need large packages or other prog
 interop-waiting: $(INTEROP_WAITING)
 interop-one-core: $(INTEROP_ONE_CORE)
 interop-all-cores: $(INTEROP_ALL_CORES)
-interop-install: $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS)) wasi-compiler chromium
+# The first group does not need .venv.
+interop-install-programs: network-tools chromium $(addsuffix /.ready,$(PROMETHEUS) $(PROGRAMS) $(NEWEST))
+interop-install: interop-install-programs $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS) $(OLDEST)) wasi-compiler
 
 sites: $(READY)  ## a hub and its sites across outages of the uplink
 	$(BIN)/python -m pytest $(wildcard tests/interop/check_site*.py) $(ARGS)

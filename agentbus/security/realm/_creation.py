@@ -41,7 +41,7 @@ def create(
     port: int = 4222,
     ports: Sequence[int] = (),
     servers: int = 1,
-    listen: str = "",
+    listen: str = "127.0.0.1",
     limits: ServerLimits | None = None,
     log: str = "",
     admission: AdmissionConfig | None = None,
@@ -61,7 +61,7 @@ def create(
         port: The first server's port. Further servers on the same host use the following ports.
         ports: A port for each server, instead of `port`.
         servers: The number of servers. Two or more form a cluster.
-        listen: The address that servers listen on. The default is 0.0.0.0 for several hosts, and otherwise 127.0.0.1.
+        listen: The address that servers listen on. An empty string means 0.0.0.0 if the servers have different hosts.
         limits: The limits of each server.
         log: The path of each server's log file, relative to that server's folder. If the path is empty, the servers log
             to standard error.
