@@ -70,13 +70,20 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
 
 
 async def _reconnect_uplinks(transport: NatsTransport, account: str, timeout_s: float) -> None:
-    """Make the sites dial a single server again, which restores its mappings. See `domain_mappings`."""
-    for answer in await ask(transport, "$SYS.REQ.SERVER.PING.LEAFZ", b"", 1, timeout_s):
+    """Make the sites dial a single server again, and wait for them. This restores the server's `domain_mappings`."""
+
+    async def uplinks() -> list[tuple[str, int]]:
+        (answer,) = await ask(transport, "$SYS.REQ.SERVER.PING.LEAFZ", b"", 1, timeout_s)
         leaves: list[dict[str, Any]] = answer.get("data", {}).get("leafs") or []
-        for leaf in leaves:
-            if leaf["account"] == account:
-                kick = f"$SYS.REQ.SERVER.{answer['server']['id']}.KICK"
-                await ask(transport, kick, json.dumps({"cid": leaf["id"]}).encode(), 1, timeout_s)
+        return [(answer["server"]["id"], leaf["id"]) for leaf in leaves if leaf["account"] == account]
+
+    before = await uplinks()
+    for server, connection in before:
+        await ask(transport, f"$SYS.REQ.SERVER.{server}.KICK", json.dumps({"cid": connection}).encode(), 1, timeout_s)
+    with suppress(TimeoutError):  # A site that was just removed does not return.
+        async with asyncio.timeout(timeout_s):
+            while len({*await uplinks()} - {*before}) < len(before):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
 
 
 async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
