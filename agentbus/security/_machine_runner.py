@@ -8,8 +8,8 @@ from pathlib import Path
 
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
+from ._machine_enroller import run_enroller
 from .enroller._folder_register import file_stamp
-from .enroller._machine_enroller import run_enroller
 from .realm._admission_config import DEMANDS
 from .realm._machine_files import MachineFile
 from .realm._machine_server import (

@@ -11,17 +11,17 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
-from ..._backoff import backoff_s
-from ...errors import AgentBusError
-from ...observability._loggers import get_logger, traced
-from ...runtime._node import Node
-from .._credentials import Credentials
-from .._nkeys import KeyPair
-from .._node_credential_rotation import Identity
-from ..realm._identity_issuer import VALID_S, Wanted, issue
-from ._enrolment_decisions import machine_node
-from ._register_storage import ROLE, RegisterStorage
-from ._service import Enroller
+from .._backoff import backoff_s
+from ..errors import AgentBusError
+from ..observability._loggers import get_logger, traced
+from ..runtime._node import Node
+from ._credentials import Credentials
+from ._nkeys import KeyPair
+from ._node_credential_rotation import Identity
+from .enroller._enrolment_decisions import machine_node
+from .enroller._register_storage import ROLE, RegisterStorage
+from .enroller._service import Enroller
+from .realm._identity_issuer import VALID_S, Wanted, issue
 
 CHECK_S = 1.0
 """Seconds between two checks whether the identity must be issued again."""
