@@ -152,15 +152,15 @@ def _read_member(told: Mapping[str, Any]) -> Member:
     )
 
 
-def registry_of_json(told: Mapping[str, Any]) -> RegistryFile:
+def registry_of_json(fields: Mapping[str, Any]) -> RegistryFile:
     """Convert the result of `registry_as_json` back."""
     return RegistryFile(
-        members=tuple(map(_read_member, told["members"])),
-        former=tuple(map(_read_member, told.get("former", ()))),
-        signed=_bytes(told["signed"]),
+        members=tuple(map(_read_member, fields["members"])),
+        former=tuple(map(_read_member, fields.get("former", ()))),
+        signed=_bytes(fields["signed"]),
         quotas=[
             {_bytes(sponsor): [(float(at), _bytes(key)) for at, key in counted] for sponsor, counted in quota.items()}
-            for quota in told["quotas"]
+            for quota in fields["quotas"]
         ],
         tokens={
             _bytes(key): Token(
@@ -171,7 +171,7 @@ def registry_of_json(told: Mapping[str, Any]) -> RegistryFile:
                 until_s=float(each["until_s"]),
                 used_by=_bytes(each.get("used_by", "")),
             )
-            for key, each in told["tokens"].items()
+            for key, each in fields["tokens"].items()
         },
     )
 

@@ -210,13 +210,13 @@ def _push(arguments: Namespace) -> int:
             "warning: register.json was older than the realm's voter set. The missing members were taken from the "
             "voter set, and all one-time tokens were dropped, because they may have been used."
         )
-    told = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=not converts)
+    updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=not converts)
     try:
         asyncio.run(add_history(realm, now_s))
     except AgentBusError as error:  # the permissions are pushed, and agents work without a history
         note(f"the history stream was not added: {error}")
     machines = {"machines": files_of(realm)["machines"]} if arguments.machines else {}
-    tell(arguments, {"told": told, **machines})
+    tell(arguments, {"told": updated, **machines})
     if converts:
         note(
             "On each machine in turn, stop nats-server and run: agentbus server HOST.server --data FOLDER. "
@@ -262,15 +262,15 @@ def _renew(arguments: Namespace) -> int:
         note(f"Copy the new {files} from each folder in {realm.folder / 'sites'} to its site, and restart its server.")
     if expired:  # No client can connect, so the servers cannot be asked to reload.
         note("The old certificate has expired. Restart the servers, or send SIGHUP to them.")
-    told = [] if arguments.no_push or expired else asyncio.run(reload(before, now_s))
-    if told:
+    updated = [] if arguments.no_push or expired else asyncio.run(reload(before, now_s))
+    if updated:
         shared(realm, "The enrollers have not received the change")
     if arguments.host:
         copy_machine_files(realm)
     elif not realm.state.machines:
         note(f"If the enroller runs from a copy of {realm.enroller}, copy the new enroller.id there.")
     moved = {"urls": list(realm.public.urls)} if arguments.host else {}
-    tell(arguments, {"certificate_until": until.isoformat(), **moved, "told": told})
+    tell(arguments, {"certificate_until": until.isoformat(), **moved, "told": updated})
     return 0
 
 
@@ -300,8 +300,8 @@ def _rotate(arguments: Namespace) -> int:
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
-    told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
-    tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": told})
+    updated = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
+    tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": updated})
     if arguments.role in realm.state.machine_roles:
         copy_machine_files(realm)
     if arguments.role in ("joiner", "enroller") and realm.state.machines:
