@@ -7,41 +7,22 @@ payloads and age limits that are not needed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 
 from structlog.typing import FilteringBoundLogger
 
-from .._subjects import matches
 from ..errors import AgentBusError
-from ..transports._interface import Inspecting, RestrictedTransport, StreamState, Transport
+from ..transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
 from ..transports._stream_specs import StreamLimits
 from ._durable_streams import DurableStreams, dead_spec, log_spec
+from ._loss_detection import Loss, LossDetector
 
 LOOK_S = 10.0
 """Seconds between two checks."""
 NEARLY_FULL, CALM = 0.8, 0.7
 """A warning is logged above the first fraction of a limit. It can repeat after usage has fallen below the second."""
 _DAY_S = 86400
-
-
-class _ConsumerProgress:
-    """The progress of one of this node's consumers, as of the last check.
-
-    Attributes:
-        filters: The consumer's subjects.
-        lost: Called with the number of the consumer's events that were dropped.
-        next: The sequence number of an event that was waiting for the consumer; 0 if there was none.
-        waiting: The number of events that were waiting.
-        told: The sequence number up to which losses have been reported.
-    """
-
-    __slots__ = ("filters", "lost", "next", "told", "waiting")
-
-    def __init__(self, filters: Sequence[str], lost: Callable[[int], None]) -> None:
-        self.filters = filters
-        self.lost = lost
-        self.next = self.waiting = self.told = 0
 
 
 class StreamMonitor:
@@ -64,7 +45,7 @@ class StreamMonitor:
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
         self._full: set[str] = set()
-        self._readers: dict[str, _ConsumerProgress] = {}
+        self._readers: dict[str, tuple[LossDetector, Callable[[int], None]]] = {}
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
@@ -77,9 +58,25 @@ class StreamMonitor:
         if self._task is not None:
             self._task.cancel()
 
-    def read_by(self, consumer: str, filters: Sequence[str], lost: Callable[[int], None]) -> None:
-        """Register a consumer of the log. `lost` receives an upper bound for its events that were dropped unread."""
-        self._readers[consumer] = _ConsumerProgress(filters, lost)
+    async def read_by(
+        self, spec: ConsumerSpec, received: Callable[[], int], lost: Callable[[int], None]
+    ) -> LossDetector:
+        """Register a consumer of the log, and check it. Call this before consuming, because a delivery closes the gap.
+
+        Args:
+            spec: The consumer.
+            received: Returns the number of events that the subscriber has received.
+            lost: Called with the number of the consumer's events that are known to have been dropped.
+        """
+        detector = self._readers[spec.name][0] if spec.name in self._readers else LossDetector(self._wire, spec)
+        self._readers[spec.name] = detector, lost
+        detector.subscribe(received)
+        if isinstance(self._wire, Inspecting):
+            try:
+                await self._look_at(await self._wire.stream_state(spec.stream), spec.name)
+            except AgentBusError as error:
+                self._log.debug("a consumer could not be checked", consumer=spec.name, error=str(error))
+        return detector
 
     async def _run(self, transport: Inspecting) -> None:
         while True:
@@ -97,32 +94,16 @@ class StreamMonitor:
         if setting == "max_bytes":
             remedy = f"raise max_bytes with {self._streams.subjects.command('cluster --max-bytes log=SIZE')}"
         self._warn(self._streams.log, state, f"when it is full the oldest events are dropped, handled or not: {remedy}")
-        for consumer, reader in list(self._readers.items()):
-            await self._look_at(transport, state, consumer, reader)
+        for consumer in list(self._readers):
+            await self._look_at(state, consumer)
 
-    async def _look_at(
-        self, transport: Inspecting, state: StreamState, consumer: str, reader: _ConsumerProgress
-    ) -> None:
-        """Report events that the log dropped before a consumer received them.
-
-        A loss is certain if the event was known to be waiting, or if the log holds only events for this consumer.
-        """
-        log = self._streams.log
-        reached, waiting = await transport.consumer_position(log, consumer)
-        # The log has dropped all numbers below `first`. Those above `reached` never came to the consumer.
-        missing = state.first - 1 - max(reached, reader.told)
-        if reached and missing > 0:
-            # If the log also has events for others, the missing numbers may be theirs. Then a loss is certain only if
-            # an event that waited for this consumer at the last check has been dropped.
-            if any(not _heard(subject, reader.filters) for subject in await self._wire.subjects(log, ">")):
-                missing = min(missing, reader.waiting) if reached < reader.next < state.first else 0
-            if missing:
-                self._dropped(consumer, state, missing)
-                reader.lost(missing)
-        reader.told, reader.waiting, reader.next = state.first - 1, waiting, 0
-        if waiting:
-            found = [await self._wire.after(log, pattern, reached) for pattern in reader.filters]
-            reader.next = min((event.sequence for event in found if event is not None), default=0)
+    async def _look_at(self, state: StreamState, consumer: str) -> None:
+        """Report events that the log dropped before a consumer received them."""
+        detector, lost = self._readers[consumer]
+        loss = await detector.check(state)
+        if loss.at_most:
+            self._dropped(consumer, state, loss)
+            lost(loss.certain)
 
     async def _look_at_content(self, transport: Inspecting) -> None:
         """Remove the payloads of events that the log has dropped. In a realm with identities, the age limit does
@@ -146,21 +127,18 @@ class StreamMonitor:
         elif share < CALM:
             self._full.discard(stream)
 
-    def _dropped(self, consumer: str, state: StreamState, count: int) -> None:
+    def _dropped(self, consumer: str, state: StreamState, loss: Loss) -> None:
         setting, share = state.fullest
         if share < NEARLY_FULL:
             setting = "max_age_s"
         self._log.error(
-            "durable events were dropped before they were handled",
+            f"durable events {'were' if loss.certain else 'may have been'} dropped before they were handled",
             consumer=consumer,
-            at_most=count,
+            lost=loss.certain,
+            at_most=loss.at_most,
             by=setting,
             remedy=f"raise it by Node(durable=StreamLimits({setting}=...)), or add nodes that handle them",
         )
-
-
-def _heard(subject: str, filters: Sequence[str]) -> bool:
-    return any(matches(pattern, subject) for pattern in filters)
 
 
 class DeadLetterExpiry:

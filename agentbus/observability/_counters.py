@@ -36,7 +36,8 @@ class Counters:
         limited: The dropped messages that exceeded their sender's rate limit.
         busy_s: Seconds spent in handlers, including the time that they waited.
         last_error: The message of the last failure.
-        lost: An upper bound on the durable events that the stream's limits dropped before they were handled.
+        lost: Durable events that are known to have been dropped from the stream before they were handled. More may
+            have been lost. If the node cannot tell whose events were dropped, it only logs an error.
         broken: The refused messages whose error concerns the agent's own resources, such as its storage or its model.
             Deliberate refusals and failed requests to other agents do not count.
         retried: The failed and broken messages that were further attempts at a durable event.

@@ -87,19 +87,25 @@ class DurableConsumer:
             ack_wait_s=self._spec.ack_wait_s,
             max_in_flight=1,
         )
-        if isinstance(unsaved := self._worker.unsaved, PositionedEvents):
+        worker = self._worker
+        consumptions: list[Consumption] = []
+        if isinstance(unsaved := worker.unsaved, PositionedEvents):
             consume = partial(unsaved.read, consumer=self._name, exact=self._spec.exact)
-        consumptions: list[Consumption] = [await consume(events, self._hear)]
+        else:
+            watch = self._realm.stream_watch
+            consumptions.append(await watch.read_by(events, lambda: worker.counters.received, worker.lost))
         try:
+            consumptions.append(await consume(events, self._hear))
             consumptions.append(await consume(returned, self._hear_returned))
         except BaseException:
-            consumptions[0].stop()
+            for consumption in consumptions:
+                consumption.stop()
             raise
         if isinstance(consumptions[0], StreamReader):  # it has no consumer on the broker, and monitors itself
             self._reader = consumptions[0]
             self._reader.report = partial(setattr, self._worker, "backlog")
+            worker.lost(self._reader.lost)
             return consumptions
-        self._realm.stream_watch.read_by(self._name, events.filters, self._worker.lost)
         return [*consumptions, self._bus.shared(BacklogPoller).watch(self._worker, streams.log, self._name)]
 
     # -- the consumer's events -------------------------------------------------------------------------------------

@@ -86,6 +86,7 @@ class StreamReader:
 
     Attributes:
         report: receives the backlog when it has changed.
+        lost: the number of open events that `prepare` did not find in the stream.
     """
 
     def __init__(
@@ -113,6 +114,7 @@ class StreamReader:
         self._task: asyncio.Task[None] | None = None
         self._delivering = False
         self.stopped = False
+        self.lost = 0
 
     @property
     def position(self) -> StreamPosition:
@@ -138,8 +140,9 @@ class StreamReader:
                 if message is not None and message.time_s <= until_s:
                     self._note_open(message, position.open[message.sequence])
                     self._due.append(message)
-        if lost := len(position.open) - len(self._due):
-            self._log.error("durable events were dropped before they were handled", count=lost)
+        self.lost = len(position.open) - len(self._due)
+        if self.lost:
+            self._log.error("durable events were dropped before they were handled", count=self.lost)
 
     async def _rewound(self, sequence: int, time_s: float) -> tuple[int, float]:
         """Return the given event, or the stream's end at the time of a restore that has lost that event."""
@@ -270,7 +273,7 @@ class StreamReader:
             self._since_s = time_s
         elif found.sequence > sequence + 1 and found.sequence != self._reported_gap:
             self._reported_gap = found.sequence
-            self._log.warning(
+            self._log.error(
                 "the stream dropped events before this singleton read them, so it may have missed some of its events",
                 at_most=found.sequence - sequence - 1,
                 remedy="raise the limits with Node(durable=StreamLimits(...))",

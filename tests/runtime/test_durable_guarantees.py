@@ -336,6 +336,60 @@ def test_what_the_log_drops_of_others_is_not_missed() -> None:
     Simulation(seed=3, limit_s=1e6).run(scenario)
 
 
+def test_a_returning_subscriber_logs_that_it_may_have_lost_events() -> None:
+    begun, done, logged = Counter[str](), list[str](), list[dict[str, Any]]()
+
+    async def scenario(sim: Simulation) -> None:
+        limits = StreamLimits(max_messages=20)
+        shop = await sim.node("shop", durable=limits)
+        first = await sim.node("first", agents={"j": Jobs(begun, done)}, durable=limits)
+        await order(shop, "0")
+        await sim.sleep(1.0)
+        await first.stop()
+        await order(shop, *map(str, range(1, 30)))
+        await shop.publish(Int64Value(), durable=True)
+        shop.stream_watch._log = Told(logged)  # type: ignore[assignment]
+        await shop.add(Jobs(begun, done), name="j")
+        await sim.sleep(25.0)
+        assert (len(done), shop.agent_statistics("j").behaviors["handle"].lost) == (20, 0)
+
+    Simulation(seed=3, limit_s=1e6).run(scenario)
+    (entry,) = [entry for entry in logged if "dropped" in entry["event"]]
+    assert (entry["event"], entry["at_most"]) == ("durable events may have been dropped before they were handled", 10)
+
+
+def test_expired_events_of_others_are_neither_counted_nor_logged() -> None:
+    begun, done, logged = Counter[str](), list[str](), list[dict[str, Any]]()
+
+    async def scenario(sim: Simulation) -> None:
+        limits = StreamLimits(max_age_s=4, duplicate_window_s=1)
+        node = await sim.node("n", agents={"j": Jobs(begun, done)}, durable=limits)
+        node.stream_watch._log = Told(logged)  # type: ignore[assignment]
+        await order(node, "0")
+        for _ in range(30):
+            await node.publish(Int64Value(), durable=True)
+        await sim.sleep(25.0)
+        assert (done, node.agent_statistics("j").behaviors["handle"].lost, logged) == (["0"], 0, [])
+
+    Simulation(seed=3, limit_s=1e6).run(scenario)
+
+
+@pytest.mark.parametrize(("later", "lost"), [(10, 1), (16, 5), (50, 9)])
+def test_lost_never_includes_the_events_of_others(later: int, lost: int) -> None:
+    async def scenario(sim: Simulation) -> None:
+        node = await sim.node("n", agents=[Slow()], durable=StreamLimits(max_messages=20))
+        for number in range(10):
+            await order(node, str(number))
+            await node.publish(Int64Value(), durable=True)
+        await sim.sleep(11.0)
+        for _ in range(later):
+            await node.publish(Int64Value(), durable=True)
+        await sim.sleep(11.0)
+        assert node.agent_statistics("slow").behaviors["handle"].lost == lost
+
+    Simulation(seed=3, limit_s=1e6).run(scenario)
+
+
 class Slow(Agent):
     """Holds one job for ever."""
 

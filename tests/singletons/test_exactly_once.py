@@ -334,6 +334,6 @@ def test_events_that_the_stream_dropped_before_they_were_read_are_reported():
         assert state_of(node) == "running"
         assert list((await booked(rider)).numbers) == [0, 1, 5, 6, 7, 8, 9]
         assert [entry["at_most"] for entry in sim.logs if "before this singleton read them" in entry["event"]] == [3]
-        assert logged(sim, "error") == []
+        assert len(logged(sim, "error")) == 1
 
     Simulation().run(scenario)
