@@ -38,6 +38,9 @@ class Agent:
         singleton: set this to True in your class to run the agent on only one node at a time. The other nodes that
             host an agent with the same name stand by, and one of them takes over if the active node fails. Any other
             value has no effect.
+        reads_history: whether the agent reads `Ask.history` and `Ask.system_messages`, either itself or through its
+            session. If it does not, a gateway writes these messages into `Ask.text`. By default, this is true for an
+            agent whose code opens ``ctx.session(ask.session)``.
         __agentbus_singleton__: for an agent that must exist only once, a string that explains why. If the string is not
             empty, ``agentbus run`` refuses to start the agent in several workers, and shows the string. Unlike
             `singleton`, this attribute does not prevent a copy on another node, and provides no failover.
@@ -55,6 +58,7 @@ class Agent:
 
     if TYPE_CHECKING:  # A value would become the default of a dataclass field with the same name.
         singleton: ClassVar[bool] = False
+        reads_history: ClassVar[bool] = False
 
     if not TYPE_CHECKING:
 

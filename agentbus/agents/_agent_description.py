@@ -14,7 +14,9 @@ from ..declared._type_description_replies import DescribedAgent, TypeDescription
 from ..errors import SchemaMismatch
 from ..messaging._serialization import full_name
 from ._agent import Agent
+from ._history_support import reads_history
 
+_ASK = "agentbus.wire.v1.Ask"
 _TOOL_REQUESTS = ("agentbus.wire.v1.FindTools", "agentbus.wire.v1.CallTool")
 
 
@@ -33,6 +35,8 @@ class BehaviorDescription:
             instead of `stream`.
         durable: whether each request starts a durable turn (see the `durable` argument of `rpc`).
         approval: the name of the approval that a request may need, or an empty string.
+        history: whether the behavior answers `Ask` and reads the history that comes with it. See `reads_history` in
+            `Agent`.
     """
 
     name: str
@@ -43,6 +47,7 @@ class BehaviorDescription:
     joins: bool
     durable: bool
     approval: str
+    history: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +91,7 @@ def write_description(agent: Agent) -> DescribedAgent:
             durable=spec.durable,
             approval=spec.approval,
             inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
+            history=full_name(spec.type) == _ASK and reads_history(agent),
         )
     return described
 
@@ -119,6 +125,7 @@ def _read_behavior(behavior: DescribedAgent.Behavior, pool: descriptor_pool.Desc
         joins=behavior.joins,
         durable=behavior.durable,
         approval=behavior.approval,
+        history=behavior.history,
     )
 
 

@@ -342,13 +342,16 @@ class Context(Speaker):
         """
         return upward.session(self, name, limit=limit, overflow=overflow)
 
-    def tools(self, wanted: str = "") -> Sequence[upward.ToolQuery]:
+    def tools(self, wanted: str = "", *, agent: str | None = None) -> Sequence[upward.ToolQuery]:
         """Selects tools of other agents for a language model to call. Pass the result to ``Model.talk(tools=[...])``.
 
-        `wanted` contains the words to search for in the names, tags and descriptions of the tools. The search is
-        repeated at the start of each turn of the conversation.
+        The tools are looked up again at the start of each turn of the conversation.
+
+        Args:
+            wanted: the words to search for in the names, tags and descriptions of the tools and of their agents.
+            agent: the exact name of the only agent whose tools are selected.
         """
-        return upward.wanted(self, wanted)
+        return upward.wanted(self, wanted, agent=agent)
 
     def statistics(self) -> NodeStatistics:
         """Returns the current counters of the node and all its agents."""

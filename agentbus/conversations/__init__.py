@@ -10,6 +10,7 @@
   ``ctx.session(name)``.
 * `wanted` selects the tools of other agents. Agents usually call ``ctx.tools(text)``.
 * `Ask`, `Attachment` and `Part` are the messages for a question, its images, and the chunks of its answer.
+* `user_of` returns the person for whom a gateway has sent the current request.
 * `AnswerInvalid` is raised by `ask` when the model does not produce the requested type.
 
 This package needs the ``models`` extra: ``pip install 'agentbus-network[models]'``.
@@ -26,6 +27,7 @@ except ModuleNotFoundError:
     raise ConfigurationError("conversations need pydantic: pip install 'agentbus-network[models]'") from None
 
 from ._chat_types import Call, Said, Usage
+from ._handled_request import user_of
 from ._model_agent import Model
 from ._remote_errors import AnswerInvalid
 from ._wire_messages import Ask, Attachment, Part
@@ -60,5 +62,6 @@ __all__ = [
     "session",
     "tool",
     "two_of",
+    "user_of",
     "wanted",
 ]

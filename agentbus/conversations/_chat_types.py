@@ -68,6 +68,8 @@ class Said:
             to the model again.
         native: For a `Hosted` agent, the message as JSON in the format of the agent's framework.
         native_turn: For a `Hosted` agent, the id of the turn that ended with this message.
+        pinned: Whether the message belongs to the exchange that carries `Ask.system_messages`. A pinned message stays
+            when the history is shortened.
     """
 
     role: Role
@@ -80,6 +82,7 @@ class Said:
     withheld: bool = field(default=False, compare=False, repr=False)
     native: str = field(default="", compare=False, repr=False)
     native_turn: str = field(default="", compare=False, repr=False)
+    pinned: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

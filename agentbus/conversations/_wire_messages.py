@@ -3,5 +3,6 @@
 from __future__ import annotations
 
 from ..wire.v1.conversations_pb2 import Ask, Attachment, Part
+from ..wire.v1.tools_pb2 import CallTool
 
-__all__ = ["Ask", "Attachment", "Part"]
+__all__ = ["Ask", "Attachment", "CallTool", "Part"]

@@ -90,6 +90,7 @@ class Hosted(Agent):
     """
 
     description: ClassVar[str] = "A language-model agent."
+    reads_history: ClassVar[bool] = False
     session_limit: ClassVar[int] = LIMIT
     streams: ClassVar[bool] = True
     run_options: ClassVar[Mapping[str, Any]] = {}

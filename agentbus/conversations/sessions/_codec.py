@@ -35,6 +35,7 @@ def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
                 withheld=each.withheld,
                 native=each.native,
                 native_turn=each.native_turn,
+                pinned=each.pinned,
             )
             for each in said
         ]
@@ -59,6 +60,7 @@ def decode(data: bytes, what: str) -> tuple[Said, ...]:
             withheld=each.withheld,
             native=each.native,
             native_turn=each.native_turn,
+            pinned=each.pinned,
         )
         for each in read.said
     )
@@ -75,6 +77,8 @@ def encode_head(head: Head) -> bytes:
         expires_s=head.expires_s,
         kept=head.kept,
         tail=head.tail,
+        chats=head.chats,
+        request=head.request,
     ).SerializeToString()
 
 
@@ -98,4 +102,6 @@ def decode_head(value: bytes, what: str) -> Head:
         expires_s=read.expires_s,
         kept=read.kept,
         tail=read.tail,
+        chats=tuple(read.chats),
+        request=read.request,
     )

@@ -46,11 +46,15 @@ class HistoryStore:
         turn: The unique id of this turn.
         keep_s: Seconds after which an unused session expires.
         clock: Returns the Unix time.
+
+    Attributes:
+        request: The value of `Head.request` for this turn's writes.
     """
 
     def __init__(
         self, store: Store, key: str, name: str, turn: str, *, keep_s: float, clock: Callable[[], float]
     ) -> None:
+        self.request = ""
         self._store = store
         self._key = key
         self._what = f"session {name!r}"
@@ -71,6 +75,10 @@ class HistoryStore:
     def keep_s(self) -> float:
         """Seconds after which an unused session expires."""
         return self._keep_s
+
+    @property
+    def head(self) -> Head:
+        return self._head
 
     @property
     def undecided(self) -> bool:
@@ -122,6 +130,10 @@ class HistoryStore:
         head, changes = (head, []) if len(data) <= TAIL_BYTES else self._moved(head)
         await self._write(head, [*changes, *removed(self._key, old)])
 
+    async def mark(self, chats: tuple[bytes, ...]) -> None:
+        """Record which supplied histories the session continues. Raises as `add`."""
+        await self._write(self._head, [], chats)
+
     async def finish(self) -> None:
         """Send the last write, for the first time or again. Raises as `add`."""
         assert self._pending is not None
@@ -144,8 +156,8 @@ class HistoryStore:
         moved = replace(head, end=first + len(parts), expires_s=expires_s, kept=kept, tail=b"")
         return moved, [Put(f"{self._key}.{first + at}", part, ttl_s=ttl_s) for at, part in enumerate(parts)]
 
-    async def _write(self, head: Head, others: list[Put | Delete]) -> None:
-        head = replace(head, changed_s=self._clock())
+    async def _write(self, head: Head, others: list[Put | Delete], chats: tuple[bytes, ...] = ()) -> None:
+        head = replace(head, changed_s=self._clock(), chats=chats, request=self.request)
         last = next((each.value for each in reversed(others) if isinstance(each, Put)), self._last)
         put = Put(self._key, encode_head(head), self._revision, self._keep_s)
         self._pending = pending_write(self._store, *others, put), head, last
@@ -156,6 +168,35 @@ class HistoryStore:
             f"{self._what}: another turn has continued it, or it was deleted. Nothing was stored. Open the "
             "session again"
         )
+
+
+class MemoryHistory:
+    """Takes the place of a `HistoryStore` for a single completion, and stores nothing.
+
+    Attributes:
+        images: The data of the images, by the addresses that the history uses for them.
+    """
+
+    store = None
+    keep_s = 0.0
+    undecided = worn = False
+
+    def __init__(self) -> None:
+        self.request = ""
+        self.head = Head()
+        self.images: dict[str, bytes | None] = {}
+
+    async def begin(self) -> bytes:
+        return self.head.tail
+
+    async def add(self, data: bytes) -> None:
+        await self.rewrite(self.head.tail + data)
+
+    async def rewrite(self, data: bytes) -> None:
+        self.head = Head(tail=data, request=self.request)
+
+    async def finish(self) -> None:
+        """No write is ever undecided."""
 
 
 @contextmanager

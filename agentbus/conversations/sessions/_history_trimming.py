@@ -75,8 +75,8 @@ def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[i
     """Return the positions of the messages to drop so that the others take at most `room` bytes.
 
     Whole turns (a question and all that followed it) are dropped, oldest first. If the last turn alone is too long, its
-    oldest tool calls are dropped with their results. System messages, the last question and the latest round always
-    stay, so the remainder may still exceed `room`. `sizes` has the bytes of each message.
+    oldest tool calls are dropped with their results. System messages, pinned messages, the last question and the latest
+    round always stay, so the remainder may still exceed `room`. `sizes` has the bytes of each message.
     """
     gone: set[int] = set()
     size = sum(sizes)
@@ -90,7 +90,7 @@ def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[i
 
 def _parts(said: Sequence[Said]) -> Iterator[list[int]]:
     """Yield the groups of messages that can be dropped, in the order of dropping."""
-    spoken = [position for position, each in enumerate(said) if each.role != "system"]
+    spoken = [position for position, each in enumerate(said) if each.role != "system" and not each.pinned]
     last = max((position for position in spoken if said[position].role == "user"), default=-1)
     yield from _split(said, [position for position in spoken if position < last], "user")
     yield from list(_split(said, [position for position in spoken if position > last], "assistant"))[:-1]

@@ -55,15 +55,18 @@ class Attachments:
 
     Args:
         ctx: The context of the turn.
-        bucket: The bucket that stores the session.
+        bucket: The bucket that stores the session, or None to hold the images only in memory.
         keep_s: Seconds after its last use at which the session expires.
+        data: The images that are in memory already, by address.
     """
 
-    def __init__(self, ctx: Context, bucket: Store, keep_s: float) -> None:
+    def __init__(
+        self, ctx: Context, bucket: Store | None, keep_s: float, data: dict[str, bytes | None] | None = None
+    ) -> None:
         self._ctx = ctx
         self._bucket = bucket
         self._keep_s = keep_s
-        self._data: dict[str, bytes | None] = {}
+        self._data: dict[str, bytes | None] = {} if data is None else data
 
     async def add(self, attachments: Sequence[Attachment]) -> tuple[Image, ...]:
         """Stores the session's copies of the attachments of a question.
@@ -78,7 +81,7 @@ class Attachments:
             return ()
         if len(attachments) > MOST:
             raise PayloadTooLarge(f"a question has {len(attachments)} attachments. Send at most {MOST}")
-        kinds = [_media_type(each) for each in attachments]
+        kinds = [media_type_of(each) for each in attachments]
         cids = await self._ctx.step("store attachments", self._copy, attachments)
         for cid, each in zip(cids, attachments, strict=True):
             if cid not in self._data:  # another process has made the copy, and its store may be gone with it
@@ -86,6 +89,20 @@ class Attachments:
                     async with asyncio.timeout(FETCH_S):
                         self._data[cid] = each.data or await _fetched(self._ctx, each.cid)
         return tuple(map(Image, kinds, cids))
+
+    async def adopt(self, said: Sequence[Said]) -> list[Said]:
+        """Store the images of a supplied history. A note replaces the oldest ones if all would exceed the limits."""
+        found, room, count = list(said), MOST_BYTES, MOST
+        for position in reversed([position for position, each in enumerate(said) if each.images]):
+            message = said[position]
+            room, count = room - sum(len(image.data) for image in message.images), count - len(message.images)
+            if room < 0 or count < 0:
+                found[position] = without_images(message)
+                continue
+            cids = await self._copy([Attachment(data=image.data) for image in message.images])
+            images = tuple(Image(image.media_type, cid) for image, cid in zip(message.images, cids, strict=True))
+            found[position] = replace(message, images=images)
+        return found
 
     async def loaded(self, said: Sequence[Said]) -> Sequence[Said]:
         """The messages with the data of their images. A note replaces each image that cannot be fetched, and the oldest
@@ -102,7 +119,7 @@ class Attachments:
 
     async def remove(self, images: Iterable[Image]) -> None:
         """Removes images from this node's store at once, and from the stores of the agent's other nodes soon."""
-        if cids := [image.cid for image in images]:
+        if self._bucket is not None and (cids := [image.cid for image in images]):
             await asyncio.to_thread(lambda: _remove(_station(self._ctx).store(), cids))
             await _announce(self._bucket, self._ctx.me, cids)
 
@@ -131,6 +148,8 @@ class Attachments:
 
     async def _keep(self, content: bytes, root: Cid | None = None) -> str:
         """Makes this node's store hold the content for as long as the session lasts."""
+        if self._bucket is None:
+            return f"temporary-{os.urandom(16).hex()}"
         ctx, station = self._ctx, _station(self._ctx)
         now_us, keep_us = time.time_ns() // 1000, int(self._keep_s * 1e6)
         readers = () if station.bus.guard is None else (ctx.me,)
@@ -206,7 +225,7 @@ class _Removals:
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
 
-def _media_type(attachment: object) -> str:
+def media_type_of(attachment: object) -> str:
     """The type of a valid attachment."""
     if not isinstance(attachment, Attachment):
         raise SchemaMismatch(f"{shown(attachment)} is not an attachment. Write Attachment(media_type=..., data=...)")

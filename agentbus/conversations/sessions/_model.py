@@ -43,6 +43,8 @@ class Head:
         expires_s: The Unix time at which the oldest segment expires.
         kept: The total bytes of the segments.
         tail: The newest bytes of the history.
+        chats: The digests of the supplied histories that the session continues.
+        request: The id of the request with a supplied history that wrote last.
     """
 
     name: str = ""
@@ -53,6 +55,8 @@ class Head:
     expires_s: float = 0.0
     kept: int = 0
     tail: bytes = b""
+    chats: tuple[bytes, ...] = ()
+    request: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

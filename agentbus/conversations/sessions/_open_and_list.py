@@ -1,3 +1,4 @@
+# pyright: reportPrivateUsage=false
 """Opens, lists, reads and deletes sessions, which are stored in the realm's bucket for agent state.
 
 Users choose session names freely, but keys have a small alphabet, so a key contains a hash of the name.
@@ -5,28 +6,34 @@ Users choose session names freely, but keys have a small alphabet, so a key cont
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from hashlib import sha256
 from typing import get_args
 from unicodedata import normalize
+from weakref import WeakKeyDictionary
 
 from ..._subjects import check_text
 from ...agents._handler_context import Context
-from ...errors import CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
+from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
 from ...runtime._model_and_tool_metrics import metered_turn
 from ...storage import Bucket, Delete
 from ...storage._store_access import get_confirmed
+from ...storage.turns._journal_store import JournalStore
+from ...storage.turns._replaying_context import TurnContext
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
 from .._chat_types import Said
+from .._wire_messages import Ask
 from ._codec import decode, decode_head
-from ._history_store import FORGOTTEN_S, HistoryStore, read_rest, removed
+from ._history_store import FORGOTTEN_S, HistoryStore, MemoryHistory, read_rest, removed
 from ._image_attachments import remove_everywhere, watch_removals
 from ._model import Overflow, SessionInfo
 from ._session import Session
+from ._supplied_history import ask_for, check_history
 from ._turn_lease import turn
 
 LONGEST = 200
@@ -46,18 +53,23 @@ KEEP_S = 30 * 86400.0
 """Default seconds after which an unused session expires."""
 ONCE_S = 3600.0
 """Seconds after which an unnamed session expires."""
+DELETE_S = 3.0
+"""Seconds that a durable turn has to delete a temporary session."""
 LONGEST_S = 100 * 365 * 86400.0
 NEVER = 1 << 62
 """A revision that no key has."""
 
 
-@asynccontextmanager
-async def session(
+def session(
     ctx: Context, name: str, *, limit: int | None = None, overflow: Overflow = "summarize", keep_s: float = KEEP_S
-) -> AsyncGenerator[Session, None]:
+) -> AbstractAsyncContextManager[Session]:
     """Open or create a conversation of this agent. Use this function with ``async with``.
 
     Other turns that open the same session wait until the ``async with`` block ends.
+
+    If the handler's request is an `Ask` with a `history`, and `name` is the session of that `Ask`, the session holds
+    that history. The stored messages are used instead only if they continue exactly the same chat. A `temporary`
+    history is not stored at all, except while a durable turn runs.
 
     Args:
         ctx: The context of the turn.
@@ -74,8 +86,29 @@ async def session(
         ConfigurationError: `name`, `limit` or `keep_s` is invalid.
         CheckpointInvalid: The stored data is damaged, or was written by a later release of agentbus.
         StorageFailed: The storage did not respond.
+        SchemaMismatch, PayloadTooLarge: The supplied history holds something other than text and valid images.
     """
-    if not name:
+    return _session(ctx, name, ask_for(ctx, name), limit, overflow, keep_s)
+
+
+def session_for(
+    ctx: Context, ask: Ask, *, limit: int | None = None, overflow: Overflow = "summarize"
+) -> AbstractAsyncContextManager[Session]:
+    """Like `session`, for an `Ask` that need not be the handler's own request."""
+    return _session(ctx, ask.session, ask, limit, overflow, KEEP_S)
+
+
+@asynccontextmanager
+async def _session(
+    ctx: Context, name: str, ask: Ask | None, limit: int | None, overflow: Overflow, keep_s: float
+) -> AsyncGenerator[Session, None]:
+    ask = Ask() if ask is None else ask
+    check_history(ask)
+    has_history = ask.HasField("history")
+    temporary = ask.history.temporary or (has_history and not name)
+    if temporary and isinstance(ctx, TurnContext):  # A process that continues the turn must find the same session.
+        name = f"temporary {sha256(f'{ctx.message_id} {name}'.encode()).hexdigest()[:32]}"
+    elif not name:
         name, keep_s = f"{ctx.message_id} {ctx.rng.getrandbits(64):x}", ONCE_S
     name = check_session(name)
     limit = LIMIT if limit is None else limit
@@ -87,16 +120,59 @@ async def session(
         )
     if not 1.0 <= keep_s <= LONGEST_S:
         raise ConfigurationError(f"keep_s={keep_s} is invalid. Use 1 to {LONGEST_S:.0f} seconds")
-    bucket, key = await _opened(ctx), key_of(ctx.me, name)
-    async with turn(ctx, bucket, f"{key}.turn", name) as me:
-        archive = HistoryStore(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
+    async with _archive(ctx, name, keep_s, temporary=temporary) as archive:
         found = Session(ctx, name, archive, limit=limit, overflow=overflow)
         await found.restore()
+        if has_history or ask.system_messages:
+            await found._follow(ask)
         try:
             with metered_turn(ctx, session=name):
                 yield found
         finally:
             await found.turns.close()
+            await found._discard_unstored()
+        if has_history and not temporary:
+            with suppress(AgentBusError):  # the next question then starts from the client's messages
+                await found._mark(ask)
+
+
+_in_memory: WeakKeyDictionary[asyncio.Task[object], tuple[tuple[str, ...], MemoryHistory]] = WeakKeyDictionary()
+"""The last temporary history of each task, because a handler may open its session several times."""
+
+
+@asynccontextmanager
+async def _archive(
+    ctx: Context, name: str, keep_s: float, *, temporary: bool
+) -> AsyncGenerator[HistoryStore | MemoryHistory, None]:
+    """Reserve the place of a history for one turn."""
+    if temporary and not isinstance(ctx, TurnContext):
+        task, owner = asyncio.current_task(), (ctx.me, ctx.message_id, name)
+        assert task is not None
+        if not ctx.message_id or task not in _in_memory or _in_memory[task][0] != owner:
+            _in_memory[task] = owner, MemoryHistory()
+        yield _in_memory[task][1]
+        return
+    bucket, key, interrupted = await _opened(ctx), key_of(ctx.me, name), False
+    async with turn(ctx, bucket, f"{key}.turn", name) as me:
+        try:
+            yield HistoryStore(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
+        except (asyncio.CancelledError, GeneratorExit):
+            interrupted = True
+            raise
+        finally:
+            if temporary:
+                await _delete_temporary(ctx, name, interrupted=interrupted)
+
+
+async def _delete_temporary(ctx: Context, name: str, *, interrupted: bool) -> None:
+    """Delete the session of a single completion, unless another process will continue its durable turn."""
+    with suppress(AgentBusError, TimeoutError):  # it expires in any case
+        async with asyncio.timeout(DELETE_S):
+            if interrupted:
+                journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, ctx.message_id)
+                if (await journal.read()).ended is None:
+                    return
+            await delete_session(ctx.transport, ctx.realm, ctx.me, name)
 
 
 async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> tuple[SessionInfo, ...]:
@@ -164,7 +240,7 @@ class _WritableBuckets(dict[str, Bucket]):
 
 
 async def _opened(ctx: Context) -> Bucket:
-    opened = ctx._port().bus.shared(_WritableBuckets)  # pyright: ignore[reportPrivateUsage]
+    opened = ctx._port().bus.shared(_WritableBuckets)
     if ctx.me not in opened:
         bucket = await _bucket(ctx.transport, ctx.realm)
         try:

@@ -14,11 +14,13 @@ from ...agents._handler_context import Context
 from ...errors import AgentBusError, StorageFull
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Said
+from .._wire_messages import Ask
 from ._codec import decode, encode
-from ._history_store import HistoryStore
+from ._history_store import HistoryStore, MemoryHistory
 from ._history_trimming import closing, joined, oldest
 from ._image_attachments import Attachments
-from ._model import Overflow, SessionFull
+from ._model import Head, Overflow, SessionFull
+from ._supplied_history import chat_digest, pinned_messages, possible_answers, supplied_messages
 
 WAIT_S = 10.0
 
@@ -87,18 +89,28 @@ class Session:
         summarize: The function that writes summaries for `overflow="summarize"`. If it is None, the oldest turns are
             dropped.
         attachments: Holds the images of the session.
+        supplied: Whether the turn started from the messages in `Ask.history` instead of the stored messages.
+        answer: The whole text that this turn has sent to its caller. Set it if your handler changes the model's text.
+            The stored session is used for the next `Ask` with a history only if that history ends with this text.
     """
 
-    def __init__(self, ctx: Context, name: str, archive: HistoryStore, *, limit: int, overflow: Overflow) -> None:
+    def __init__(
+        self, ctx: Context, name: str, archive: HistoryStore | MemoryHistory, *, limit: int, overflow: Overflow
+    ) -> None:
         self.ctx = ctx
         self.name = name
         self.summarize: Summarize | None = None
         self._archive = archive
         self._limit = limit
         self.overflow: Overflow = overflow
-        self.attachments = Attachments(ctx, archive.store, archive.keep_s)
+        images = archive.images if isinstance(archive, MemoryHistory) else None
+        self.attachments = Attachments(ctx, archive.store, archive.keep_s, images)
+        self.supplied = False
+        self.answer: str | None = None
+        self._outdated: tuple[Said, ...] | None = None  # the stored messages, until a write replaces them with `said`
         self.turns = OpenTurns()
         self._state = _State()
+        self._found = Head()  # as the turn has found it
         self._adding = asyncio.Lock()
         self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # an unacknowledged write
 
@@ -119,6 +131,7 @@ class Session:
             CheckpointInvalid: The stored data is damaged, or was written by a later release.
         """
         data = await self._archive.begin()
+        self._found = self._archive.head
         self._state = _State(decode(data, f"session {self.name!r}"), len(data))
         lasting = isinstance(self.ctx, TurnContext)
         missing = () if lasting else closing(self._state.said)  # these few bytes may exceed the limit
@@ -126,6 +139,44 @@ class Session:
             await self._store((), self._with(missing), self._archive.rewrite(data + encode(missing)))
         elif missing:
             await self._store((), self._with(missing), self._archive.add(encode(missing)))
+
+    async def _follow(self, ask: Ask) -> None:
+        """Apply the history and the system messages of a question. The next write stores the result."""
+        archive, stored = self._archive, self._state.said
+        archive.request = self.ctx.message_id
+        if archive.request and self._found.request == archive.request:
+            return  # this request has opened the session before, perhaps in a process that has died
+        pinned, own = pinned_messages(ask), [each for each in stored if not each.pinned]
+        self.supplied = ask.HasField("history") and chat_digest(ask) not in self._found.chats
+        if self.supplied:
+            own = await self.attachments.adopt(self._newest(pinned, supplied_messages(ask)))
+        elif pinned == tuple(each for each in stored if each.pinned):
+            return
+        self._outdated, self._state = stored, _State((*pinned, *own), len(encode((*pinned, *own))))
+
+    def _newest(self, pinned: Sequence[Said], said: list[Said]) -> list[Said]:
+        """Drop the oldest turns of a supplied history. A summary has to wait until the turn has a model."""
+        if self.overflow != "drop_oldest":
+            return said
+        sizes = [len(encode([each])) for each in said]
+        if sum(sizes) <= (room := self._limit - len(encode(pinned))):
+            return said
+        gone = oldest([*said, Said("user", "")], [*sizes, 0], room // 2)
+        return [each for position, each in enumerate(said) if position not in gone]
+
+    async def _mark(self, ask: Ask) -> None:
+        """Record the chat that the client has after this turn, so that its next question finds the session."""
+        await self.settle()
+        archive = self._archive
+        if isinstance(archive, HistoryStore) and self._outdated is None and archive.head.request == archive.request:
+            answers = possible_answers(self.said) if self.answer is None else {self.answer}
+            await archive.mark(tuple(sorted(chat_digest(ask, answer) for answer in answers)))
+
+    async def _discard_unstored(self) -> None:
+        """Remove the images of a supplied history that the turn has not stored."""
+        if self.supplied and self._outdated is not None and self._unsure is None:
+            with suppress(AgentBusError):  # they expire in any case
+                await self.attachments.remove(image for each in self.said for image in each.images)
 
     async def add(self, *said: Said) -> None:
         """Store messages atomically, and return when they are stored.
@@ -159,7 +210,9 @@ class Session:
 
     async def _replace(self, said: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
         old = self._state.said
-        if not self._archive.worn and self._continues(history):
+        if self._outdated is not None:
+            old += self._outdated
+        elif not self._archive.worn and self._continues(history):
             new = history[len(old) :]
             await self._store(said, self._with(new), self._archive.add(encode(new)))
             return
@@ -181,7 +234,7 @@ class Session:
             await writing
         finally:
             self._unsure = (said, state) if self._archive.undecided else None
-        self._state = state
+        self._state, self._outdated = state, None
 
     async def _was_stored(self, said: tuple[Said, ...]) -> bool:
         """Repeat the unacknowledged write, and return whether it stored exactly these messages."""
@@ -207,7 +260,7 @@ class Session:
             return max((free * 3 // 4 if for_results else free) - FRAMING, 0)
         said = [*self._state.said, *coming]
         question = next((each for each in reversed(said) if each.role == "user"), None)
-        staying = [each for each in said if each.role == "system" or each is question]
+        staying = [each for each in said if each.role == "system" or each.pinned or each is question]
         if for_results:
             staying += said[-len(coming) - 1 :]
         return max((self._limit - len(encode(staying))) * 3 // 4 - FRAMING, 0)
@@ -241,7 +294,7 @@ class Session:
         """
         rest = [each for position, each in enumerate(history) if position not in gone]
         summary = await self._summary([history[position] for position in sorted(gone)], room)
-        first = next((at for at, each in enumerate(rest) if each.role != "system"), len(rest))
+        first = next((at for at, each in enumerate(rest) if each.role != "system" and not each.pinned), len(rest))
         return (*rest[:first], *summary, *rest[first:])
 
     async def _summary(self, gone: Sequence[Said], room: int) -> tuple[Said, ...]:

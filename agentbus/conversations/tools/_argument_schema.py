@@ -20,6 +20,7 @@ from pydantic import (
     Field,
     GetCoreSchemaHandler,
     GetJsonSchemaHandler,
+    TypeAdapter,
     ValidationError,
     create_model,
 )
@@ -63,6 +64,20 @@ class _Schema(GenerateJsonSchema):
 
     def field_title_should_be_set(self, schema: Any) -> bool:
         return False
+
+
+def output_schema(function: Callable[..., Any], names: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the JSON Schema of a function's result, if its annotation describes an object with known fields."""
+    holder = SimpleNamespace(__annotations__={"result": signature_of(function).return_annotation})
+    try:
+        scope = getattr(inspect.unwrap(function), "__globals__", {})
+        kind = get_type_hints(holder, scope, dict(names), include_extras=True)["result"]
+        if kind in (str, type(None), inspect.Signature.empty) or is_message_type(kind):
+            return None  # The JSON of a message has strings in place of large integers.
+        schema = TypeAdapter[Any](kind).json_schema(mode="serialization", schema_generator=_Schema)
+    except Exception:  # A tool works without this schema, and its annotation may be meant only for type checkers.
+        return None
+    return schema if schema.get("type") == "object" and schema.get("properties") else None
 
 
 class Arguments:

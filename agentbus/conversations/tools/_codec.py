@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any, cast
 
 from ...wire.v1.tools_pb2 import CallTool, FindTools, FoundTools, OfferedTool, ToolApproval, ToolResult
@@ -16,20 +17,61 @@ NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
 """The tool names that model servers accept."""
 LONGEST_S = 86_400.0
 """Upper bound for the timeout that another agent's tool declares."""
+ANNOTATIONS = {
+    "title": str,
+    "readOnlyHint": bool,
+    "destructiveHint": bool,
+    "idempotentHint": bool,
+    "openWorldHint": bool,
+}
+"""The tool annotations of MCP, and their types."""
+
+
+@dataclass(frozen=True, slots=True)
+class ToolOffer(ToolDefinition):
+    """A tool's definition, with the information that is meant for programs instead of models.
+
+    Attributes:
+        annotations: Some of `ANNOTATIONS`. They are claims of the tool's owner.
+        output_schema: The JSON Schema of the result, if the result is an object.
+    """
+
+    annotations: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    output_schema: Mapping[str, Any] | None = None
 
 
 def encode(offer: ToolDefinition, timeout_s: float) -> OfferedTool:
     """Encode a tool and its timeout for other agents."""
     schema = json.dumps(offer.schema, ensure_ascii=False)
-    return OfferedTool(name=offer.name, description=offer.description, schema=schema, timeout_s=timeout_s)
+    tool = OfferedTool(name=offer.name, description=offer.description, schema=schema, timeout_s=timeout_s)
+    if isinstance(offer, ToolOffer):
+        tool.annotations = json.dumps(dict(offer.annotations)) if offer.annotations else ""
+        tool.output_schema = json.dumps(offer.output_schema) if offer.output_schema else ""
+    return tool
 
 
-def decode(found: FoundTools) -> Iterator[tuple[ToolDefinition, float]]:
+def decode(found: FoundTools) -> Iterator[tuple[ToolOffer, float]]:
     """Yield the offered tools with their timeouts, and skip the tools that no model can call."""
     for tool in found.tools:
-        try:
-            schema: Any = json.loads(tool.schema)
-        except (ValueError, RecursionError):
-            continue
-        if NAME.fullmatch(tool.name) and isinstance(schema, dict) and 0 < tool.timeout_s <= LONGEST_S:
-            yield ToolDefinition(tool.name, tool.description, cast("dict[str, Any]", schema)), tool.timeout_s
+        schema, output = _object(tool.schema), _object(tool.output_schema) or {}
+        if NAME.fullmatch(tool.name) and schema is not None and 0 < tool.timeout_s <= LONGEST_S:
+            given = _object(tool.annotations) or {}
+            hints = {name: given[name] for name, kind in ANNOTATIONS.items() if isinstance(given.get(name), kind)}
+            output = output if output.get("type") == "object" else None
+            yield ToolOffer(tool.name, tool.description, schema, hints, output), tool.timeout_s
+
+
+def structured_content(result: ToolResult, offer: ToolOffer) -> dict[str, Any] | None:
+    """Return the data of a result, or None if the result is only text."""
+    if result.structured:
+        return _object(result.structured)
+    return _object(result.text) if offer.output_schema and not result.failed else None
+
+
+def _object(text: str) -> dict[str, Any] | None:
+    """Parse a JSON object. JSON has no NaN and no infinities, so these become None."""
+    try:
+        value: Any = json.loads(text, parse_constant=lambda _: None) if text else None
+    except (ValueError, RecursionError):
+        return None
+    return cast("dict[str, Any]", value) if isinstance(value, dict) else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from types import FrameType
@@ -19,10 +19,10 @@ from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...approvals import question_of
 from ...errors import DefinitionError, SchemaMismatch
-from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
+from ._codec import ANNOTATIONS, LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
 from ._direct_call_approval import gated
 from ._function_tool import FunctionTool
-from ._result_formatting import FailureText
+from ._result_formatting import FailureText, StructuredText
 from ._tool_call_approval import ApprovalRule, together
 from ._tool_spec import MARK, TIMEOUT_S, ToolSpec, described, marked
 
@@ -41,6 +41,7 @@ def tool(
     timeout_s: float = TIMEOUT_S,
     approval: str = "",
     when: Callable[[Any], object] | None = None,
+    annotations: Mapping[str, bool | str] | None = None,
 ) -> Callable[[F], F]: ...
 def tool(
     function: Any = None,
@@ -50,6 +51,7 @@ def tool(
     timeout_s: float = TIMEOUT_S,
     approval: str = "",
     when: Callable[[Any], object] | None = None,
+    annotations: Mapping[str, bool | str] | None = None,
 ) -> Any:
     """Mark a method as a tool that language models may call.
 
@@ -74,6 +76,9 @@ def tool(
         when: A function that returns whether a call needs the approval, for example
             ``lambda call: call.cents > 10_000``. The tool's arguments are available as attributes of `call`. If the
             function raises, the call needs the approval.
+        annotations: Hints that a gateway passes to MCP clients, such as ``{"readOnlyHint": True}``. The other keys are
+            ``destructiveHint``, ``idempotentHint``, ``openWorldHint`` and ``title``. MCP clients also receive an output
+            schema if the method's return type is a dataclass or a pydantic model.
 
     Raises:
         DefinitionError: The method is defined in a way that does not let a model call it. The message explains what to
@@ -87,7 +92,8 @@ def tool(
             )
         check_approval("@tool", approval, when)
         needed = ApprovalRule(approval, when) if approval else None
-        return partial(_mark, tags=words, timeout_s=float(timeout_s), approval=needed)
+        hints = _checked_annotations({} if annotations is None else annotations)
+        return partial(_mark, tags=words, timeout_s=float(timeout_s), approval=needed, annotations=hints)
     return _mark(function)
 
 
@@ -100,8 +106,22 @@ def _checked_tags(tags: object) -> tuple[str, ...]:
     return words
 
 
+def _checked_annotations(given: object) -> dict[str, Any]:
+    hints = dict(cast("Mapping[str, Any]", given)) if isinstance(given, Mapping) else None
+    if hints is None or not all(type(value) is ANNOTATIONS.get(name) for name, value in hints.items()):
+        raise DefinitionError(
+            f"@tool(annotations={given!r}) is invalid. Write a dictionary such as {{'readOnlyHint': True}}, with the"
+            f" keys {', '.join(ANNOTATIONS)}"
+        )
+    return hints
+
+
 def _mark(
-    function: F, tags: tuple[str, ...] = (), timeout_s: float = TIMEOUT_S, approval: ApprovalRule | None = None
+    function: F,
+    tags: tuple[str, ...] = (),
+    timeout_s: float = TIMEOUT_S,
+    approval: ApprovalRule | None = None,
+    annotations: Mapping[str, Any] | None = None,
 ) -> F:
     if isinstance(function, Rpc):
         raise DefinitionError(f"@tool at {function.__name__}: the method is an @rpc already. Write two methods")
@@ -118,7 +138,8 @@ def _mark(
         frame = frame.f_back
     scope = function.__qualname__.rpartition(".")[0]
     method = bool(scope) and not scope.endswith("<locals>")
-    setattr(function, MARK, described(function, tags, timeout_s, approval, method=method, names=names))
+    spec = described(function, tags, timeout_s, approval, method=method, names=names, annotations=annotations)
+    setattr(function, MARK, spec)
     if method:
         setattr(function, BRINGS, BEHAVIORS)
     if approval is not None:
@@ -132,7 +153,7 @@ async def find_tools(self: Agent, asked: FindTools, ctx: Context) -> FoundTools:
     """Return this agent's tools that match the search text."""
     about = f"{ctx.me} {self.description}"
     fitting = (tool for tool in tools_of(self) if fits(asked.text, about, tool.marked))
-    return FoundTools(tools=[encode(tool.offer, _longest_s(tool.marked)) for tool in fitting])
+    return FoundTools(tools=[encode(tool.marked.served or tool.offer, _longest_s(tool.marked)) for tool in fitting])
 
 
 def last_result(parts: Sequence[ToolResult]) -> ToolResult:
@@ -159,8 +180,11 @@ async def replies_to(call: CallTool, work: Coroutine[Any, Any, str], ctx: Contex
             if isinstance(piece, str):
                 yield ToolResult(waits_for=piece, question_id=question_of(piece))
             else:  # no message can carry a lone surrogate
+                result = piece[0]
                 yield ToolResult(
-                    text=piece[0].encode("utf-8", "replace").decode(), failed=isinstance(piece[0], FailureText)
+                    text=result.encode("utf-8", "replace").decode(),
+                    failed=isinstance(result, FailureText),
+                    structured=result.data if isinstance(result, StructuredText) else "",
                 )
 
 

@@ -8,13 +8,15 @@ from dataclasses import dataclass
 from functools import partial
 from weakref import WeakKeyDictionary
 
+from ..._subjects import check_name
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
+from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
 from ...runtime._model_and_tool_metrics import call_elsewhere, tool_call
 from ...runtime._node import Node
 from ...transports._interface import Transport
 from .._chat_types import ToolDefinition
+from .._handled_request import user_of
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode
 from ._function_tool import ToolFailed, ToolTimeout, within
 from ._result_formatting import FailureText, cut
@@ -26,6 +28,8 @@ FIRST_S = 0.5
 """Replaces `NEW_S` in the first search of a node."""
 KNOWN_S = 1.0
 """Seconds to wait for replies from known agents."""
+AGENT_S = 5.0
+"""Seconds to wait for the tools of an agent that was selected by name."""
 WAY_S = 5.0
 """Seconds added to the timeout of a remote tool for the round trip."""
 
@@ -35,22 +39,27 @@ _known: WeakKeyDictionary[Transport, set[str]] = WeakKeyDictionary()
 
 @dataclass(frozen=True, slots=True)
 class AgentTool:
-    """A `Tool` that other agents provide.
+    """A `Tool` that another agent provides. It is identified by its agent and its name.
 
     Attributes:
         offer: The definition that is sent to the model.
-        name: The name of the tool at those agents.
-        agents: The names of the agents. One is chosen for each call.
+        name: The name of the tool at its agent.
+        agent: The name of the agent. Any node that hosts an agent of this name may receive a call.
         timeout_s: The timeout of a call.
     """
 
     offer: ToolDefinition
     name: str
-    agents: tuple[str, ...]
+    agent: str
     timeout_s: float
 
+    @property
+    def agents(self) -> tuple[str, ...]:
+        """A tuple that holds only `agent`."""
+        return (self.agent,)
+
     async def call(self, arguments: str, ctx: Context) -> str:
-        """See `Tool.call`. If an agent is gone, the next one is tried, but a call that has started is not repeated."""
+        """See `Tool.call`. A call is never repeated, and never goes to another agent."""
         try:
             result = await self._ask_owner(arguments, ctx)
         except _NoResult as missing:  # no agent that runs the tool has counted this call
@@ -64,18 +73,20 @@ class AgentTool:
     async def _ask_owner(self, arguments: str, ctx: Context) -> str:
         turn, limit_s = TURN.get() or CallingTurn("", str), self.timeout_s + WAY_S
         call = CallTool(name=self.name, arguments=arguments.encode("utf-8", "replace").decode(), session=turn.session)
-        for agent in ctx.rng.sample(self.agents, len(self.agents)):
-            try:
-                return await within(limit_s, partial(_result, call, agent, ctx), ctx, self.name)
-            except ToolTimeout as error:
-                raise _NoResult(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.") from error
-            except (NoResponders, SchemaMismatch):  # the agent is gone, or does not have this tool any more
-                continue
-            except AgentBusError as error:
-                raise _NoResult(
-                    f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}"
-                ) from error
-        raise _NoResult(f"{self.name} is not there any more: no agent that has it is running.")
+        if (user := user_of(ctx)).subject:
+            call.user.issuer, call.user.subject = user.issuer, user.subject
+        try:
+            return await within(limit_s, partial(_result, call, self.agent, ctx), ctx, self.name)
+        except ToolTimeout as error:
+            raise _NoResult(f"{self.name} of agent {self.agent} gave no result within {limit_s:g} s.") from error
+        except (NoResponders, SchemaMismatch):
+            raise _NoResult(
+                f"{self.name} is not there any more: agent {self.agent} has stopped, or no longer has this tool."
+            ) from None
+        except AgentBusError as error:
+            raise _NoResult(
+                f"{self.name} of agent {self.agent} failed: {type(error).__name__}: {clip(said(error), 1000)}"
+            ) from error
 
 
 class _NoResult(Exception):
@@ -95,18 +106,33 @@ class ToolQuery:
     """A search for the tools of other agents, which runs when the turn starts. See `wanted`."""
 
     text: str
+    agent: str | None = None
 
 
-def wanted(ctx: Context, text: str = "") -> Sequence[ToolQuery]:
-    """Select tools of other agents, as in ``tools=[*wanted(ctx, "library")]``.
+def wanted(ctx: Context, text: str = "", *, agent: str | None = None) -> Sequence[ToolQuery]:
+    """Select tools of other agents, as in ``tools=[*wanted(ctx, agent="library")]``.
 
-    This function does not search yet. The search runs when the turn starts, and matches `text` as `find` does.
+    This function does not search yet. The search runs when the turn starts, and uses `text` and `agent` as `find` does.
+
+    Raises:
+        SubjectError: `agent` is not a valid name.
     """
-    return (ToolQuery(text),)
+    return (ToolQuery(text, agent if agent is None else check_name(agent, "agent")),)
 
 
-async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
+def parse_query(text: str) -> ToolQuery:
+    """Read ``"search words"``, ``"agent:NAME"`` or ``"agent:NAME search words"``. Raises `SubjectError`."""
+    if not text.startswith("agent:"):
+        return ToolQuery(text)
+    agent, _, words = text.removeprefix("agent:").strip().partition(" ")
+    return ToolQuery(words, check_name(agent, "agent"))
+
+
+async def find(ctx: Context, text: str = "", *, agent: str | None = None) -> Sequence[AgentTool]:
     """Return the tools of other agents that match the search terms, or all tools if the text is empty.
+
+    With `agent`, only the agent of exactly that name is asked. If that agent is not running or does not reply within
+    5 seconds, the result is empty, and a warning is logged.
 
     Each word of the text must be a prefix of a word in the tool's name, tags or description, or in its agent's name or
     description. A node's first search collects replies for half a second, and later searches collect replies for 50 ms.
@@ -116,21 +142,31 @@ async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
     Raises:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
-    return await _find(ctx, ctx.me, text)
+    found = await _find(ctx, ctx.me, text, agent)
+    if agent is not None and not found:
+        ctx.log.warning("an agent whose tools were selected is not running, or offers no such tools", selected=agent)
+    return found
 
 
-async def find_from_node(node: Node, text: str = "") -> Sequence[AgentTool]:
+async def find_from_node(node: Node, text: str = "", *, agent: str | None = None) -> Sequence[AgentTool]:
     """Like `find`, for code outside of an agent."""
-    return await _find(node, "", text)
+    return await _find(node, "", text, agent)
 
 
-async def _find(ctx: Context | Node, me: str, text: str) -> Sequence[AgentTool]:
-    agents: dict[str, tuple[ToolDefinition, float, list[str]]] = {}
-    for agent, found in sorted((await _ask(ctx, me, text)).items()):
-        for offer, timeout_s in decode(found):
-            same = agents.setdefault(repr((offer, timeout_s)), (offer, timeout_s, []))
-            same[2].append(agent)
-    return [AgentTool(offer, offer.name, tuple(names), timeout_s) for offer, timeout_s, names in agents.values()]
+async def _find(ctx: Context | Node, me: str, text: str, agent: str | None) -> Sequence[AgentTool]:
+    answers = await _ask(ctx, me, text) if agent is None else await _ask_agent(ctx, agent, text)
+    return [
+        AgentTool(ToolDefinition(offer.name, offer.description, offer.schema), offer.name, owner, timeout_s)
+        for owner, found in sorted(answers.items())
+        for offer, timeout_s in decode(found)
+    ]
+
+
+async def _ask_agent(ctx: Context | Node, agent: str, text: str) -> dict[str, FoundTools]:
+    try:
+        return {agent: await ctx.request(FindTools(text=text), FoundTools, to=agent, timeout_s=AGENT_S)}
+    except (NoResponders, SchemaMismatch, DeadlineExceeded, Busy):
+        return {}
 
 
 async def _ask(ctx: Context | Node, me: str, text: str) -> dict[str, FoundTools]:

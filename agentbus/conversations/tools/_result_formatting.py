@@ -31,6 +31,12 @@ class FailureText(str):
     __slots__ = ()
 
 
+class StructuredText(str):  # noqa: SLOT000 - a subclass of str cannot have slots with values
+    """A tool result for a model, whose `data` holds the structured content as JSON, for programs."""
+
+    data = ""
+
+
 def result_of(value: Any) -> str:
     """Return a string unchanged, ``Done.`` for None, and any other value as JSON.
 

@@ -15,8 +15,8 @@ from typing import Any
 
 from ...errors import DefinitionError
 from .._chat_types import ToolDefinition
-from ._argument_schema import Arguments
-from ._codec import NAME
+from ._argument_schema import Arguments, output_schema
+from ._codec import NAME, ToolOffer
 from ._tool_call_approval import ApprovalRule
 
 _TITLES = "(?:Args|Arguments|Parameters|Params|Keyword Args|Keyword Arguments|Other Parameters)"
@@ -48,6 +48,7 @@ class ToolSpec:
         tags: Words by which other agents find the tool.
         timeout_s: The timeout of a call, excluding the time spent waiting for approvals.
         approval: The approval that a call requires, or None.
+        served: The definition that is sent to other agents, if it has more than `offer`.
     """
 
     offer: ToolDefinition
@@ -55,6 +56,7 @@ class ToolSpec:
     tags: tuple[str, ...] = ()
     timeout_s: float = TIMEOUT_S
     approval: ApprovalRule | None = None
+    served: ToolOffer | None = None
 
 
 def described(
@@ -65,6 +67,7 @@ def described(
     *,
     method: bool = False,
     names: Mapping[str, Any] | None = None,
+    annotations: Mapping[str, Any] | None = None,
 ) -> ToolSpec:
     """Build the specification of a function. See `Arguments` for `method` and `names`. Raises `DefinitionError`."""
     name = getattr(function, "__name__", "")
@@ -79,7 +82,9 @@ def described(
     if not text:
         raise DefinitionError(f"{where} has no description for the model. Write a docstring that says what it does")
     taken = Arguments(function, method=method, described=arguments, names=names)
-    return ToolSpec(ToolDefinition(name, text, taken.schema), taken, tags, timeout_s, approval)
+    offer = ToolDefinition(name, text, taken.schema)
+    served = ToolOffer(name, text, taken.schema, annotations or {}, output_schema(function, names or {}) if method else None)
+    return ToolSpec(offer, taken, tags, timeout_s, approval, served)
 
 
 def marked(member: object) -> ToolSpec | None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from hashlib import sha256
 from typing import Any, TypeAlias
 
 from ...agents._handler_context import Context
@@ -12,6 +15,7 @@ from ...messaging._serialization import clip
 from ...runtime._model_and_tool_metrics import tool_call
 from .._call_recording import act
 from .._chat_types import Call, ToolDefinition
+from ._codec import NAME
 from ._function_tool import FunctionTool, Tool, ToolFailed, as_tool
 from ._remote_tools import AgentTool, ToolQuery, find
 from ._result_formatting import SECRET, FailureText, has_secrets
@@ -62,7 +66,8 @@ async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:
     """Build a `Toolbox` from the tools in `given`.
 
     `given` may also contain searches from `wanted`. This function runs those searches, and adds the tools that they
-    find. If two tools have the same name, the later tool's name gets a numeric suffix.
+    find. If several agents have a tool of the same name, the model sees each of them as ``AGENT_NAME``. If two other
+    tools have the same name, the later tool's name gets a numeric suffix.
 
     Raises:
         DefinitionError: An item of `given` is not a tool. The message explains what to change.
@@ -70,16 +75,39 @@ async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
     asked = list(given)
-    texts = list(dict.fromkeys(each.text for each in asked if isinstance(each, ToolQuery)))
-    found = dict(zip(texts, await asyncio.gather(*(find(ctx, text) for text in texts)), strict=True))
-    tools: dict[str, Tool] = {}
+    queries = list(dict.fromkeys(each for each in asked if isinstance(each, ToolQuery)))
+    results = await asyncio.gather(*(find(ctx, query.text, agent=query.agent) for query in queries))
+    found = dict(zip(queries, results, strict=True))
+    tools: list[Tool] = []
     for each in asked:
-        for tool in found[each.text] if isinstance(each, ToolQuery) else [as_tool(each)]:
-            if isinstance(tool, FunctionTool) and tool.marked.approval is not None:
-                desk_for(tool.marked.approval, tool.offer.name, ctx)
-            if tool not in tools.values():
-                tools[_own(tool.offer.name, tools)] = tool
-    return Toolbox(tools)
+        tools += found[each] if isinstance(each, ToolQuery) else [as_tool(each)]
+    for tool in tools:
+        if isinstance(tool, FunctionTool) and tool.marked.approval is not None:
+            desk_for(tool.marked.approval, tool.offer.name, ctx)
+    return Toolbox(named(tools))
+
+
+def named(tools: Iterable[Tool]) -> dict[str, Tool]:
+    """Give each tool a unique name for the model, and leave out repetitions. See `toolbox`."""
+    distinct: dict[object, Tool] = {}
+    for tool in tools:
+        if isinstance(tool, AgentTool):
+            distinct.setdefault((tool.agent, tool.name), tool)
+        elif tool not in distinct.values():
+            distinct[id(tool)] = tool
+    owners = Counter(tool.name for tool in distinct.values() if isinstance(tool, AgentTool))
+    found: dict[str, Tool] = {}
+    for tool in distinct.values():
+        name = _prefixed(tool) if isinstance(tool, AgentTool) and owners[tool.name] > 1 else tool.offer.name
+        found[_own(name, found)] = tool
+    return found
+
+
+def _prefixed(tool: AgentTool) -> str:
+    name = f"{tool.agent}_{tool.name}"
+    if NAME.fullmatch(name):
+        return name
+    return f"{re.sub('[^A-Za-z0-9_-]', '_', name)[:55]}_{sha256(name.encode()).hexdigest()[:8]}"
 
 
 def _own(name: str, taken: Mapping[str, Tool]) -> str:

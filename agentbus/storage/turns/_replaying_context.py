@@ -125,6 +125,16 @@ class TurnContext(Context):
     def topic(self) -> str:
         return ""
 
+    @property
+    def behavior(self) -> str:
+        """The name of the handler's method."""
+        return super().topic.rpartition(".")[2]
+
+    @property
+    def request_bytes(self) -> bytes:
+        """The serialized request."""
+        return self._asked.request
+
     def lasting_id(self, name: str) -> str:
         """See `lasting_id`."""
         return self._id_of(self._course.make(_within.get() + name)[0])

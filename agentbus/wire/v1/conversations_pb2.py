@@ -26,27 +26,35 @@ from agentbus.wire.v1 import sessions_pb2 as agentbus_dot_wire_dot_v1_dot_sessio
 from agentbus.wire.v1 import tools_pb2 as agentbus_dot_wire_dot_v1_dot_tools__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$agentbus/wire/v1/conversations.proto\x12\x10\x61gentbus.wire.v1\x1a\x1f\x61gentbus/wire/v1/sessions.proto\x1a\x1c\x61gentbus/wire/v1/tools.proto\"W\n\x03\x41sk\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\x12\x31\n\x0b\x61ttachments\x18\x03 \x03(\x0b\x32\x1c.agentbus.wire.v1.Attachment\";\n\nAttachment\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x63id\x18\x03 \x01(\t\"Z\n\x04Part\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0c\n\x04tool\x18\x02 \x01(\t\x12\x0e\n\x06tokens\x18\x03 \x01(\x04\x12\x11\n\twaits_for\x18\x04 \x01(\t\x12\x13\n\x0bquestion_id\x18\x05 \x01(\t\"\xcc\x01\n\x08\x41skModel\x12\x31\n\x07history\x18\x01 \x01(\x0b\x32 .agentbus.wire.v1.SessionHistory\x12,\n\x05tools\x18\x02 \x03(\x0b\x32\x1d.agentbus.wire.v1.OfferedTool\x12\x0f\n\x07longest\x18\x03 \x01(\r\x12\x0f\n\x07session\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\t\x12/\n\x07options\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelOptions\"T\n\x0cModelOptions\x12\x10\n\x08settings\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\x11\n\ttimeout_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x04\"H\n\x0c\x41skModelOnce\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x08question\x18\x02 \x01(\x0b\x32\x1a.agentbus.wire.v1.AskModel\"\xc0\x01\n\nModelPiece\x12\x0e\n\x04text\x18\x01 \x01(\tH\x00\x12\x35\n\x04\x63\x61ll\x18\x02 \x01(\x0b\x32%.agentbus.wire.v1.SessionHistory.CallH\x00\x12-\n\x05usage\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.TokenUsageH\x00\x12\x0f\n\x05\x61gain\x18\x04 \x01(\x08H\x00\x12\x0f\n\x05\x65xtra\x18\x05 \x01(\tH\x00\x12\x12\n\x08progress\x18\x06 \x01(\x04H\x00\x42\x06\n\x04kind\"-\n\nTokenUsage\x12\r\n\x05\x61sked\x18\x01 \x01(\x04\x12\x10\n\x08\x61nswered\x18\x02 \x01(\x04\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$agentbus/wire/v1/conversations.proto\x12\x10\x61gentbus.wire.v1\x1a\x1f\x61gentbus/wire/v1/sessions.proto\x1a\x1c\x61gentbus/wire/v1/tools.proto\"\xc1\x03\n\x03\x41sk\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\x12\x31\n\x0b\x61ttachments\x18\x03 \x03(\x0b\x32\x1c.agentbus.wire.v1.Attachment\x12.\n\x07history\x18\x04 \x01(\x0b\x32\x1d.agentbus.wire.v1.Ask.History\x12\x17\n\x0fsystem_messages\x18\x05 \x03(\t\x12(\n\x04user\x18\x06 \x01(\x0b\x32\x1a.agentbus.wire.v1.Ask.User\x1aM\n\x07History\x12/\n\x08messages\x18\x01 \x03(\x0b\x32\x1d.agentbus.wire.v1.Ask.Message\x12\x11\n\ttemporary\x18\x02 \x01(\x08\x1aR\n\x07Message\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12+\n\x06images\x18\x03 \x03(\x0b\x32\x1b.agentbus.wire.v1.Ask.Image\x1a)\n\x05Image\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x1a\'\n\x04User\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\";\n\nAttachment\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x63id\x18\x03 \x01(\t\"Z\n\x04Part\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0c\n\x04tool\x18\x02 \x01(\t\x12\x0e\n\x06tokens\x18\x03 \x01(\x04\x12\x11\n\twaits_for\x18\x04 \x01(\t\x12\x13\n\x0bquestion_id\x18\x05 \x01(\t\"\xcc\x01\n\x08\x41skModel\x12\x31\n\x07history\x18\x01 \x01(\x0b\x32 .agentbus.wire.v1.SessionHistory\x12,\n\x05tools\x18\x02 \x03(\x0b\x32\x1d.agentbus.wire.v1.OfferedTool\x12\x0f\n\x07longest\x18\x03 \x01(\r\x12\x0f\n\x07session\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\t\x12/\n\x07options\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelOptions\"T\n\x0cModelOptions\x12\x10\n\x08settings\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\x11\n\ttimeout_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x04\"H\n\x0c\x41skModelOnce\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x08question\x18\x02 \x01(\x0b\x32\x1a.agentbus.wire.v1.AskModel\"\xc0\x01\n\nModelPiece\x12\x0e\n\x04text\x18\x01 \x01(\tH\x00\x12\x35\n\x04\x63\x61ll\x18\x02 \x01(\x0b\x32%.agentbus.wire.v1.SessionHistory.CallH\x00\x12-\n\x05usage\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.TokenUsageH\x00\x12\x0f\n\x05\x61gain\x18\x04 \x01(\x08H\x00\x12\x0f\n\x05\x65xtra\x18\x05 \x01(\tH\x00\x12\x12\n\x08progress\x18\x06 \x01(\x04H\x00\x42\x06\n\x04kind\"-\n\nTokenUsage\x12\r\n\x05\x61sked\x18\x01 \x01(\x04\x12\x10\n\x08\x61nswered\x18\x02 \x01(\x04\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.conversations_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ASK']._serialized_start=121
-  _globals['_ASK']._serialized_end=208
-  _globals['_ATTACHMENT']._serialized_start=210
-  _globals['_ATTACHMENT']._serialized_end=269
-  _globals['_PART']._serialized_start=271
-  _globals['_PART']._serialized_end=361
-  _globals['_ASKMODEL']._serialized_start=364
-  _globals['_ASKMODEL']._serialized_end=568
-  _globals['_MODELOPTIONS']._serialized_start=570
-  _globals['_MODELOPTIONS']._serialized_end=654
-  _globals['_ASKMODELONCE']._serialized_start=656
-  _globals['_ASKMODELONCE']._serialized_end=728
-  _globals['_MODELPIECE']._serialized_start=731
-  _globals['_MODELPIECE']._serialized_end=923
-  _globals['_TOKENUSAGE']._serialized_start=925
-  _globals['_TOKENUSAGE']._serialized_end=970
+  _globals['_ASK']._serialized_start=122
+  _globals['_ASK']._serialized_end=571
+  _globals['_ASK_HISTORY']._serialized_start=326
+  _globals['_ASK_HISTORY']._serialized_end=403
+  _globals['_ASK_MESSAGE']._serialized_start=405
+  _globals['_ASK_MESSAGE']._serialized_end=487
+  _globals['_ASK_IMAGE']._serialized_start=489
+  _globals['_ASK_IMAGE']._serialized_end=530
+  _globals['_ASK_USER']._serialized_start=532
+  _globals['_ASK_USER']._serialized_end=571
+  _globals['_ATTACHMENT']._serialized_start=573
+  _globals['_ATTACHMENT']._serialized_end=632
+  _globals['_PART']._serialized_start=634
+  _globals['_PART']._serialized_end=724
+  _globals['_ASKMODEL']._serialized_start=727
+  _globals['_ASKMODEL']._serialized_end=931
+  _globals['_MODELOPTIONS']._serialized_start=933
+  _globals['_MODELOPTIONS']._serialized_end=1017
+  _globals['_ASKMODELONCE']._serialized_start=1019
+  _globals['_ASKMODELONCE']._serialized_end=1091
+  _globals['_MODELPIECE']._serialized_start=1094
+  _globals['_MODELPIECE']._serialized_end=1286
+  _globals['_TOKENUSAGE']._serialized_start=1288
+  _globals['_TOKENUSAGE']._serialized_end=1333
 # @@protoc_insertion_point(module_scope)

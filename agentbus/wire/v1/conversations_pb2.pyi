@@ -8,14 +8,50 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Ask(_message.Message):
-    __slots__ = ("text", "session", "attachments")
+    __slots__ = ("text", "session", "attachments", "history", "system_messages", "user")
+    class History(_message.Message):
+        __slots__ = ("messages", "temporary")
+        MESSAGES_FIELD_NUMBER: _ClassVar[int]
+        TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+        messages: _containers.RepeatedCompositeFieldContainer[Ask.Message]
+        temporary: bool
+        def __init__(self, messages: _Optional[_Iterable[_Union[Ask.Message, _Mapping]]] = ..., temporary: bool = ...) -> None: ...
+    class Message(_message.Message):
+        __slots__ = ("role", "text", "images")
+        ROLE_FIELD_NUMBER: _ClassVar[int]
+        TEXT_FIELD_NUMBER: _ClassVar[int]
+        IMAGES_FIELD_NUMBER: _ClassVar[int]
+        role: str
+        text: str
+        images: _containers.RepeatedCompositeFieldContainer[Ask.Image]
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., images: _Optional[_Iterable[_Union[Ask.Image, _Mapping]]] = ...) -> None: ...
+    class Image(_message.Message):
+        __slots__ = ("media_type", "data")
+        MEDIA_TYPE_FIELD_NUMBER: _ClassVar[int]
+        DATA_FIELD_NUMBER: _ClassVar[int]
+        media_type: str
+        data: bytes
+        def __init__(self, media_type: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
+    class User(_message.Message):
+        __slots__ = ("issuer", "subject")
+        ISSUER_FIELD_NUMBER: _ClassVar[int]
+        SUBJECT_FIELD_NUMBER: _ClassVar[int]
+        issuer: str
+        subject: str
+        def __init__(self, issuer: _Optional[str] = ..., subject: _Optional[str] = ...) -> None: ...
     TEXT_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     ATTACHMENTS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    SYSTEM_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     text: str
     session: str
     attachments: _containers.RepeatedCompositeFieldContainer[Attachment]
-    def __init__(self, text: _Optional[str] = ..., session: _Optional[str] = ..., attachments: _Optional[_Iterable[_Union[Attachment, _Mapping]]] = ...) -> None: ...
+    history: Ask.History
+    system_messages: _containers.RepeatedScalarFieldContainer[str]
+    user: Ask.User
+    def __init__(self, text: _Optional[str] = ..., session: _Optional[str] = ..., attachments: _Optional[_Iterable[_Union[Attachment, _Mapping]]] = ..., history: _Optional[_Union[Ask.History, _Mapping]] = ..., system_messages: _Optional[_Iterable[str]] = ..., user: _Optional[_Union[Ask.User, _Mapping]] = ...) -> None: ...
 
 class Attachment(_message.Message):
     __slots__ = ("media_type", "data", "cid")

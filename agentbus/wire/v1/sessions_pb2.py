@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/sessions.proto\x12\x10\x61gentbus.wire.v1\"\x97\x01\n\x0bSessionHead\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04turn\x18\x03 \x01(\t\x12\x11\n\tchanged_s\x18\x04 \x01(\x01\x12\r\n\x05\x66irst\x18\x05 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x06 \x01(\x04\x12\x11\n\texpires_s\x18\x07 \x01(\x01\x12\x0c\n\x04kept\x18\x08 \x01(\x04\x12\x0c\n\x04tail\x18\t \x01(\x0c\"\xc7\x03\n\x0eSessionHistory\x12\x33\n\x04said\x18\x01 \x03(\x0b\x32%.agentbus.wire.v1.SessionHistory.Said\x1a\x33\n\x04\x43\x61ll\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\targuments\x18\x03 \x01(\t\x1a\x36\n\x05Image\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0b\n\x03\x63id\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x1a\x92\x02\n\x04Said\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12\x34\n\x05\x63\x61lls\x18\x03 \x03(\x0b\x32%.agentbus.wire.v1.SessionHistory.Call\x12\x0f\n\x07\x63\x61ll_id\x18\x04 \x01(\t\x12\x36\n\x06images\x18\x05 \x03(\x0b\x32&.agentbus.wire.v1.SessionHistory.Image\x12\r\n\x05\x65xtra\x18\x06 \x01(\t\x12\x13\n\x0b\x61sked_bytes\x18\x07 \x01(\x04\x12\x14\n\x0c\x61sked_tokens\x18\x08 \x01(\x04\x12\x10\n\x08withheld\x18\t \x01(\x08\x12\x0e\n\x06native\x18\n \x01(\t\x12\x13\n\x0bnative_turn\x18\x0b \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/sessions.proto\x12\x10\x61gentbus.wire.v1\"\xb7\x01\n\x0bSessionHead\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04turn\x18\x03 \x01(\t\x12\x11\n\tchanged_s\x18\x04 \x01(\x01\x12\r\n\x05\x66irst\x18\x05 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x06 \x01(\x04\x12\x11\n\texpires_s\x18\x07 \x01(\x01\x12\x0c\n\x04kept\x18\x08 \x01(\x04\x12\x0c\n\x04tail\x18\t \x01(\x0c\x12\r\n\x05\x63hats\x18\n \x03(\x0c\x12\x0f\n\x07request\x18\x0b \x01(\t\"\xd7\x03\n\x0eSessionHistory\x12\x33\n\x04said\x18\x01 \x03(\x0b\x32%.agentbus.wire.v1.SessionHistory.Said\x1a\x33\n\x04\x43\x61ll\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\targuments\x18\x03 \x01(\t\x1a\x36\n\x05Image\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0b\n\x03\x63id\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x1a\xa2\x02\n\x04Said\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12\x34\n\x05\x63\x61lls\x18\x03 \x03(\x0b\x32%.agentbus.wire.v1.SessionHistory.Call\x12\x0f\n\x07\x63\x61ll_id\x18\x04 \x01(\t\x12\x36\n\x06images\x18\x05 \x03(\x0b\x32&.agentbus.wire.v1.SessionHistory.Image\x12\r\n\x05\x65xtra\x18\x06 \x01(\t\x12\x13\n\x0b\x61sked_bytes\x18\x07 \x01(\x04\x12\x14\n\x0c\x61sked_tokens\x18\x08 \x01(\x04\x12\x10\n\x08withheld\x18\t \x01(\x08\x12\x0e\n\x06native\x18\n \x01(\t\x12\x13\n\x0bnative_turn\x18\x0b \x01(\t\x12\x0e\n\x06pinned\x18\x0c \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,13 +32,13 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.sessions_p
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SESSIONHEAD']._serialized_start=54
-  _globals['_SESSIONHEAD']._serialized_end=205
-  _globals['_SESSIONHISTORY']._serialized_start=208
-  _globals['_SESSIONHISTORY']._serialized_end=663
-  _globals['_SESSIONHISTORY_CALL']._serialized_start=279
-  _globals['_SESSIONHISTORY_CALL']._serialized_end=330
-  _globals['_SESSIONHISTORY_IMAGE']._serialized_start=332
-  _globals['_SESSIONHISTORY_IMAGE']._serialized_end=386
-  _globals['_SESSIONHISTORY_SAID']._serialized_start=389
-  _globals['_SESSIONHISTORY_SAID']._serialized_end=663
+  _globals['_SESSIONHEAD']._serialized_end=237
+  _globals['_SESSIONHISTORY']._serialized_start=240
+  _globals['_SESSIONHISTORY']._serialized_end=711
+  _globals['_SESSIONHISTORY_CALL']._serialized_start=311
+  _globals['_SESSIONHISTORY_CALL']._serialized_end=362
+  _globals['_SESSIONHISTORY_IMAGE']._serialized_start=364
+  _globals['_SESSIONHISTORY_IMAGE']._serialized_end=418
+  _globals['_SESSIONHISTORY_SAID']._serialized_start=421
+  _globals['_SESSIONHISTORY_SAID']._serialized_end=711
 # @@protoc_insertion_point(module_scope)

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SessionHead(_message.Message):
-    __slots__ = ("format", "name", "turn", "changed_s", "first", "end", "expires_s", "kept", "tail")
+    __slots__ = ("format", "name", "turn", "changed_s", "first", "end", "expires_s", "kept", "tail", "chats", "request")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,8 @@ class SessionHead(_message.Message):
     EXPIRES_S_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
+    CHATS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
     format: int
     name: str
     turn: str
@@ -25,7 +27,9 @@ class SessionHead(_message.Message):
     expires_s: float
     kept: int
     tail: bytes
-    def __init__(self, format: _Optional[int] = ..., name: _Optional[str] = ..., turn: _Optional[str] = ..., changed_s: _Optional[float] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., expires_s: _Optional[float] = ..., kept: _Optional[int] = ..., tail: _Optional[bytes] = ...) -> None: ...
+    chats: _containers.RepeatedScalarFieldContainer[bytes]
+    request: str
+    def __init__(self, format: _Optional[int] = ..., name: _Optional[str] = ..., turn: _Optional[str] = ..., changed_s: _Optional[float] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., expires_s: _Optional[float] = ..., kept: _Optional[int] = ..., tail: _Optional[bytes] = ..., chats: _Optional[_Iterable[bytes]] = ..., request: _Optional[str] = ...) -> None: ...
 
 class SessionHistory(_message.Message):
     __slots__ = ("said",)
@@ -48,7 +52,7 @@ class SessionHistory(_message.Message):
         data: bytes
         def __init__(self, media_type: _Optional[str] = ..., cid: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
     class Said(_message.Message):
-        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld", "native", "native_turn")
+        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld", "native", "native_turn", "pinned")
         ROLE_FIELD_NUMBER: _ClassVar[int]
         TEXT_FIELD_NUMBER: _ClassVar[int]
         CALLS_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +64,7 @@ class SessionHistory(_message.Message):
         WITHHELD_FIELD_NUMBER: _ClassVar[int]
         NATIVE_FIELD_NUMBER: _ClassVar[int]
         NATIVE_TURN_FIELD_NUMBER: _ClassVar[int]
+        PINNED_FIELD_NUMBER: _ClassVar[int]
         role: str
         text: str
         calls: _containers.RepeatedCompositeFieldContainer[SessionHistory.Call]
@@ -71,7 +76,8 @@ class SessionHistory(_message.Message):
         withheld: bool
         native: str
         native_turn: str
-        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ..., native: _Optional[str] = ..., native_turn: _Optional[str] = ...) -> None: ...
+        pinned: bool
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ..., native: _Optional[str] = ..., native_turn: _Optional[str] = ..., pinned: bool = ...) -> None: ...
     SAID_FIELD_NUMBER: _ClassVar[int]
     said: _containers.RepeatedCompositeFieldContainer[SessionHistory.Said]
     def __init__(self, said: _Optional[_Iterable[_Union[SessionHistory.Said, _Mapping]]] = ...) -> None: ...

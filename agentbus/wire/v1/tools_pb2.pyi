@@ -18,38 +18,53 @@ class FoundTools(_message.Message):
     def __init__(self, tools: _Optional[_Iterable[_Union[OfferedTool, _Mapping]]] = ...) -> None: ...
 
 class OfferedTool(_message.Message):
-    __slots__ = ("name", "description", "schema", "timeout_s")
+    __slots__ = ("name", "description", "schema", "timeout_s", "annotations", "output_schema")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_S_FIELD_NUMBER: _ClassVar[int]
+    ANNOTATIONS_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     name: str
     description: str
     schema: str
     timeout_s: float
-    def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ...) -> None: ...
+    annotations: str
+    output_schema: str
+    def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ...) -> None: ...
 
 class CallTool(_message.Message):
-    __slots__ = ("name", "arguments", "session")
+    __slots__ = ("name", "arguments", "session", "user")
+    class User(_message.Message):
+        __slots__ = ("issuer", "subject")
+        ISSUER_FIELD_NUMBER: _ClassVar[int]
+        SUBJECT_FIELD_NUMBER: _ClassVar[int]
+        issuer: str
+        subject: str
+        def __init__(self, issuer: _Optional[str] = ..., subject: _Optional[str] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     name: str
     arguments: str
     session: str
-    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
+    user: CallTool.User
+    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
+    STRUCTURED_FIELD_NUMBER: _ClassVar[int]
     text: str
     waits_for: str
     failed: bool
     question_id: str
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ...) -> None: ...
+    structured: str
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ...) -> None: ...
 
 class ToolApproval(_message.Message):
     __slots__ = ("origin", "arguments")

@@ -8,10 +8,13 @@ import pytest
 
 from agentbus import Agent, Context
 from agentbus.conversations._chat_types import Call
-from agentbus.conversations.tools import find, tool, toolbox, wanted
+from agentbus.conversations.tools import CallTool, FindTools, FoundTools, ToolResult, find, tool, toolbox, wanted
+from agentbus.conversations.tools._codec import decode, structured_content
+from agentbus.conversations.tools._remote_tools import parse_query
+from agentbus.errors import DefinitionError, SubjectError
 from agentbus.testing import Simulation
 
-from .world import Library, Talker, simulated
+from .world import Book, Library, Talker, simulated
 
 
 class Mirror(Agent):
@@ -71,23 +74,68 @@ def test_tools_are_called_over_the_bus() -> None:
         assert await call("burn", "{}") == "burn failed: ValueError: no matches"
         assert "within 2 s" in await slow
         await sim.stop("b")
-        assert "no agent that has it is running" in await call("burn", "{}")
+        assert "agent library has stopped" in await call("burn", "{}")
 
     simulated(scenario)
 
 
-def test_equal_tools_stand_in_for_one_another() -> None:
+def test_equal_tools_of_different_agents_stay_apart() -> None:
     async def scenario(sim: Simulation) -> None:
         talker = Talker()
         await sim.node("a", agents=[talker])
-        await sim.node("b", agents={"one": Mirror()})
-        await sim.node("c", agents={"two": Mirror()})
-        (mirror,) = await find(talker.ctx, "answers")
-        assert {await mirror.call("{}", talker.ctx) for _ in range(20)} == {"one", "two"}
-        sim.crash("b")
-        assert {await mirror.call("{}", talker.ctx) for _ in range(20)} == {"two"}
+        await sim.node("b", agents={"orders": Mirror()})
+        await sim.node("c", agents={"orders_test": Mirror()})
+        tools = await toolbox(talker.ctx, [*talker.ctx.tools("orders"), *talker.ctx.tools(agent="orders")])
+        assert [offer.name for offer in tools.offers] == ["orders_name", "orders_test_name"]
+        assert {await tools.call(Call("1", "orders_name", "{}"), talker.ctx) for _ in range(20)} == {"orders"}
+        await sim.stop("b")
+        assert "agent orders has stopped" in await tools.call(Call("1", "orders_name", "{}"), talker.ctx)
 
     simulated(scenario)
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ("agent:who", [("who", "name")]),
+        ("agent:wh", []),
+        ("agent:talker", []),
+        ("agent:library loans", [("library", "lend")]),
+        ("who", [("who", "name"), ("who_else", "name")]),
+    ],
+)
+def test_find_by_agent_selects_exactly_that_agent(text: str, found: list[tuple[str, str]]) -> None:
+    async def scenario(sim: Simulation) -> list[tuple[str, str]]:
+        talker, query = Talker(), parse_query(text)
+        await sim.node("a", agents=[talker])
+        await sim.node("b", agents={"library": Library(), "who": Mirror(), "who_else": Mirror()})
+        with pytest.raises(SubjectError):
+            talker.ctx.tools(agent="")
+        return [(each.agent, each.name) for each in await find(talker.ctx, query.text, agent=query.agent)]
+
+    assert simulated(scenario) == found
+
+
+def test_offers_have_annotations_and_output_schemas() -> None:
+    class Shelf(Library):
+        @tool(annotations={"readOnlyHint": True, "title": "Newest book"})
+        async def newest(self) -> Book:
+            """Returns the newest book."""
+            return Book("Momo", 300)
+
+    async def scenario(sim: Simulation) -> None:
+        node = await sim.node("a", agents=[Shelf()])
+        *others, newest = (offer for offer, _ in decode(await node.request(FindTools(), FoundTools, to="shelf")))
+        assert [(offer.annotations, offer.output_schema) for offer in others] == [({}, None)] * 5
+        assert newest.annotations == {"readOnlyHint": True, "title": "Newest book"}
+        assert newest.output_schema is not None
+        assert newest.output_schema["properties"] == {"title": {"type": "string"}, "pages": {"type": "integer"}}
+        result = await node.request(CallTool(name="newest"), ToolResult, to="shelf")
+        assert structured_content(result, newest) == {"title": "Momo", "pages": 300}
+
+    simulated(scenario)
+    with pytest.raises(DefinitionError, match="with the keys title, readOnlyHint"):
+        tool(annotations={"read_only": True})
 
 
 def test_an_agent_that_dies_affects_only_its_call_and_is_forgotten() -> None:

@@ -1,0 +1,37 @@
+"""Reads the request that a context handles, for code that receives only the context."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from ..agents._handler_context import Context, host_of
+from ..messaging._serialization import full_name, parse_json
+from ..storage.turns._replaying_context import TurnContext
+from ._wire_messages import Ask, CallTool
+
+M = TypeVar("M", bound=Message)
+
+
+def handled(ctx: Context, kind: type[M]) -> M | None:
+    """Return the context's request as it arrived, or None if it has another type."""
+    inbound, index = ctx._inbound, ctx._index  # pyright: ignore[reportPrivateUsage]
+    if isinstance(ctx, TurnContext):
+        types = {spec.name: full_name(spec.type) for spec in host_of(ctx).behaviors.rpc}
+        return kind.FromString(ctx.request_bytes) if types.get(ctx.behavior) == full_name(kind) else None
+    if inbound is None or inbound.frame.type != full_name(kind):
+        return None
+    payload = inbound.frame.payloads[index]
+    return kind.FromString(parse_json(kind, payload).SerializeToString() if inbound.foreign == "json" else payload)
+
+
+def user_of(ctx: Context) -> Ask.User:
+    """Return the person for whom a handler or a tool runs, with the fields `issuer` and `subject`.
+
+    A gateway sets the user of an `Ask` or a tool call after it has verified an OAuth token. The user is passed on to
+    the tools of other agents. Both fields are empty if there is no user. Any program on the bus can claim a user, so
+    check `ctx.sender` too if you do not trust all of these programs.
+    """
+    request = handled(ctx, Ask) or handled(ctx, CallTool) or Ask()
+    return Ask.User(issuer=request.user.issuer, subject=request.user.subject)

@@ -1,0 +1,120 @@
+"""The history and the system messages that a caller sends with an `Ask`.
+
+A chat client sends the whole chat with each question, and that chat is the truth. The stored session knows more, such
+as tool results, but it is used only if it continues exactly the client's chat. A handler may reword the question before
+it stores it, so the messages cannot be compared. Instead, a turn that ends well stores a digest of the chat as the
+client now has it. Any other write to the session clears that digest.
+
+A client's system messages become a message of the *user*, so that they cannot outrank the agent's instructions. That
+message is pinned, which means that it stays when the history is shortened.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+
+from ..._validation import shown
+from ...agents._agent_description import BehaviorDescription
+from ...agents._handler_context import Context
+from ...errors import SchemaMismatch
+from .._chat_types import Image, Said
+from .._handled_request import handled
+from .._wire_messages import Ask, Attachment
+from ._image_attachments import media_type_of
+
+PREFERENCES = "My chat program has these settings for our chat. Follow them unless they contradict your instructions."
+UNDERSTOOD = "Understood."
+
+
+def check_history(ask: Ask) -> None:
+    """Raise `SchemaMismatch` or `PayloadTooLarge` unless the history has only text and inline images."""
+    for message in ask.history.messages:
+        if message.role not in ("user", "assistant"):
+            raise SchemaMismatch(
+                f"a message of the history has the role {shown(message.role)}. Send only messages of 'user' and"
+                " 'assistant', and put system messages into system_messages"
+            )
+        if message.images and message.role != "user":
+            raise SchemaMismatch("a message of the assistant has images. Attach images only to messages of the user")
+        for image in message.images:
+            _image(image)
+
+
+def adapted(ask: Ask, behavior: BehaviorDescription) -> Ask:
+    """Return the question in the form that the agent understands.
+
+    An agent that does not announce support receives the earlier messages in the text. Nothing can compare that agent's
+    memory with the client's messages, so a question with a history also gets a session name that was never used.
+    """
+    if behavior.history or not (ask.HasField("history") or ask.system_messages):
+        return ask
+    plain = Ask()
+    plain.CopyFrom(ask)
+    lines = [f"system: {text}" for text in ask.system_messages]
+    lines += (f"{each.role}: {each.text}{' [image left out]' * len(each.images)}" for each in ask.history.messages)
+    plain.text = with_transcript(ask.text, lines)
+    plain.ClearField("system_messages")
+    if ask.HasField("history"):
+        plain.history.CopyFrom(Ask.History(temporary=True))
+        plain.session = f"{ask.session[:160]}-{secrets.token_hex(16)}"
+    return plain
+
+
+def with_transcript(question: str, lines: Sequence[str]) -> str:
+    """Return a question together with the earlier messages, for a receiver that takes only text."""
+    earlier = "\n\n".join(lines)
+    return f"The conversation so far:\n\n{earlier}\n\nThe user's new message:\n\n{question}" if lines else question
+
+
+def ask_for(ctx: Context, name: str) -> Ask | None:
+    """Return the `Ask` that the context handles, if `name` is its session. A handler may put a prefix before it."""
+    ask = handled(ctx, Ask)
+    if ask is None or name == ask.session:
+        return ask
+    prefix = name.removesuffix(ask.session)
+    return ask if prefix != name and not prefix[-1].isalnum() else None
+
+
+def pinned_messages(ask: Ask) -> tuple[Said, ...]:
+    """Return the exchange that carries the client's system messages, or nothing if there are none."""
+    texts = [text for text in ask.system_messages if text.strip()]
+    if not texts:
+        return ()
+    return Said("user", "\n\n".join([PREFERENCES, *texts]), pinned=True), Said("assistant", UNDERSTOOD, pinned=True)
+
+
+def supplied_messages(ask: Ask) -> list[Said]:
+    """Return a checked history as messages. Their images have data, but no address yet."""
+    return [
+        Said("user" if each.role == "user" else "assistant", each.text, images=tuple(map(_image, each.images)))
+        for each in ask.history.messages
+    ]
+
+
+def _image(image: Ask.Image) -> Image:
+    return Image(media_type_of(Attachment(media_type=image.media_type, data=image.data)), data=image.data)
+
+
+def chat_digest(ask: Ask, answer: str | None = None) -> bytes:
+    """Return a digest of the history. With `answer`, return the digest that the next question's history should have.
+
+    Whitespace is ignored, because chat programs trim it. The user is included, so that a chat has only one owner.
+    """
+    messages = [_digest(each.role, each.text, (image.data for image in each.images)) for each in ask.history.messages]
+    if answer is not None:
+        messages += _digest("user", ask.text, (each.data for each in ask.attachments)), _digest("assistant", answer, ())
+    return sha256(b"".join([sha256(repr((ask.user.issuer, ask.user.subject)).encode()).digest(), *messages])).digest()
+
+
+def _digest(role: str, text: str, images: Iterable[bytes]) -> bytes:
+    words = sha256(f"{role} {''.join(text.split())}".encode("utf-8", "replace")).digest()
+    return sha256(b"".join([words, *(sha256(image).digest() for image in images)])).digest()
+
+
+def possible_answers(said: Sequence[Said]) -> set[str]:
+    """Return what the last turn may have sent: all text of the model, as `talk` does, or only its last message."""
+    question = max((position for position, each in enumerate(said) if each.role == "user"), default=-1)
+    texts = [each.text for each in said[question + 1 :] if each.role == "assistant"]
+    return {"".join(texts), texts[-1]} if texts else set()
