@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import dis
 import inspect
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, MethodType
+from typing import Any
 
 from ._agent import Agent
 from ._behavior_collection import Rpc
-
 
 _TOOLS = "agentbus.conversations.tools._decorator"
 """The module of the handlers that `@tool` adds to a class. They read the session of a `CallTool`."""
@@ -30,23 +31,34 @@ def reads_history(agent: Agent) -> bool:
 
 @lru_cache(maxsize=1024)
 def _opens_session(kind: type[Agent]) -> bool:
-    calls = reads = False
+    uses: set[bool] = set()
     for function in _functions(kind):
-        for step in _instructions(function.__code__):
+        steps = list(_instructions(function.__code__))
+        for at, step in enumerate(steps):
             if step.argval == "session" and step.opname in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_GLOBAL"):
-                is_call = step.opname == "LOAD_METHOD" or "NULL" in step.argrepr  # Python 3.11, and later versions
-                calls, reads = calls or is_call, reads or (step.opname == "LOAD_ATTR" and not is_call)
-    return calls and reads
+                uses.add(_is_called(steps, at))
+    return uses == {True, False}
+
+
+def _is_called(steps: Sequence[dis.Instruction], at: int) -> bool:
+    """Return whether the value that an instruction loads is a callee. CPython puts a NULL beside each callee."""
+    if steps[at].opname == "LOAD_METHOD" or "NULL" in steps[at].argrepr:
+        return True
+    if sys.version_info >= (3, 13):
+        return steps[at + 1].opname == "PUSH_NULL"
+    return steps[at - 2].opname == "PUSH_NULL"
 
 
 def _functions(kind: type[Agent]) -> set[FunctionType]:
     """Return the methods of a class, and the functions of their own modules that they use."""
     members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
-    waiting = [each.__get__(kind, kind) if isinstance(each, Rpc) else each for each in members.values()]
+    waiting: list[Any] = [
+        each.__get__(kind, kind) if issubclass(type(each), Rpc) else each for each in members.values()
+    ]
     found: set[FunctionType] = set()
     while waiting:
         member = waiting.pop()
-        if not (inspect.isfunction(member) or inspect.ismethod(member) or isinstance(member, staticmethod)):
+        if type(member) not in (FunctionType, MethodType, staticmethod, classmethod):
             continue
         function = inspect.unwrap(getattr(member, "__func__", member))
         if inspect.isfunction(function) and function not in found and function.__module__ != _TOOLS:

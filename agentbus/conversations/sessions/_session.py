@@ -91,7 +91,8 @@ class Session:
         attachments: Holds the images of the session.
         supplied: Whether the turn started from the messages in `Ask.history` instead of the stored messages.
         answer: The whole text that this turn has sent to its caller. Set it if your handler changes the model's text.
-            The stored session is used for the next `Ask` with a history only if that history ends with this text.
+            The stored session is used for the next `Ask` with a history only if that history ends with this text, or
+            with the text of the model.
     """
 
     def __init__(
@@ -169,7 +170,7 @@ class Session:
         await self.settle()
         archive = self._archive
         if isinstance(archive, HistoryStore) and self._outdated is None and archive.head.request == archive.request:
-            answers = possible_answers(self.said) if self.answer is None else {self.answer}
+            answers = possible_answers(self.said) | (set[str]() if self.answer is None else {self.answer})
             await archive.mark(tuple(sorted(chat_digest(ask, answer) for answer in answers)))
 
     async def _discard_unstored(self) -> None:

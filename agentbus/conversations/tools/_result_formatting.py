@@ -31,7 +31,7 @@ class FailureText(str):
     __slots__ = ()
 
 
-class StructuredText(str):  # noqa: SLOT000 - a subclass of str cannot have slots with values
+class StructuredText(str):
     """A tool result for a model, whose `data` holds the structured content as JSON, for programs."""
 
     data = ""

@@ -83,7 +83,9 @@ def described(
         raise DefinitionError(f"{where} has no description for the model. Write a docstring that says what it does")
     taken = Arguments(function, method=method, described=arguments, names=names)
     offer = ToolDefinition(name, text, taken.schema)
-    served = ToolOffer(name, text, taken.schema, annotations or {}, output_schema(function, names or {}) if method else None)
+    served = ToolOffer(
+        name, text, taken.schema, annotations or {}, output_schema(function, names or {}) if method else None
+    )
     return ToolSpec(offer, taken, tags, timeout_s, approval, served)
 
 

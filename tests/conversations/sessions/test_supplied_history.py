@@ -7,9 +7,9 @@ import pytest
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Attachment, Model, Part, session, tool, user_of
-from agentbus.conversations.sessions import SessionFull, list_sessions, read_session
+from agentbus.conversations.sessions import list_sessions, read_session
 from agentbus.conversations.sessions._supplied_history import adapted
-from agentbus.errors import SchemaMismatch
+from agentbus.errors import HandlerFailed, SchemaMismatch
 from agentbus.testing import Simulation
 
 PNG = b"\x89PNG\r\n\x1a\n" + bytes(range(256))
@@ -90,7 +90,7 @@ async def test_single_completion_sees_the_history_and_stores_no_session(agent):
     async with Node("memory://", agents={"desk": agent()}) as node:
         assert await answer(node, question(OPENED[0], temporary=True)) == OPENED[1]
         assert await sent_for(node, question(*OPENED, "Which?", temporary=True)) == ["Be kind.", *OPENED, "Which?"]
-        assert await list_sessions(node.transport, node.realm) == ()
+        assert await list_sessions(node.transport, "default") == ()
 
 
 @pytest.mark.parametrize("agent", [Helpdesk, Durable])
@@ -138,13 +138,13 @@ async def test_long_history_is_shortened_and_keeps_the_system_messages_below_the
         assert sent[-3:] == [*texts[-2:], "Well?"]
         assert texts[0] not in sent
         assert ("the summary" in sent) == (overflow == "summarize")
-        assert all(info.size < 16 << 10 for info in await list_sessions(node.transport, node.realm))
+        assert all(info.size < 16 << 10 for info in await list_sessions(node.transport, "default"))
 
 
 async def test_refused_question_leaves_the_stored_session():
     async with Node("memory://", agents={"desk": Helpdesk(limit=4096)}) as node:
         await answer(node, question(OPENED[0]))
-        with pytest.raises(SessionFull):
+        with pytest.raises(HandlerFailed, match="SessionFull"):
             await answer(node, question("word " * 2000))
         assert "ticket-1" in await sent_for(node, question(*OPENED, "Which?"))
 
@@ -190,7 +190,7 @@ async def test_handler_that_opens_its_session_twice_continues_it_and_leaves_othe
 
     async with Node("memory://", agents={"desk": Twice()}) as node:
         assert await sent_for(node, question("a", "b", "c", temporary=temporary)) == ["a", "b", "Plan.", "Fine.", "c"]
-        assert [each.text for each in await read_session(node.transport, node.realm, "desk", "groupchat")] == [
+        assert [each.text for each in await read_session(node.transport, "default", "desk", "groupchat")] == [
             "Note.",
             "Fine.",
         ]
@@ -218,7 +218,7 @@ def test_durable_single_completion_continues_in_another_process_without_repeatin
         sim.crash("a")
         assert (await asked).endswith("It is open.")
         assert (first.tickets, second.tickets, waits[1]) == (1, 0, waits[0])
-        assert await list_sessions(caller.transport, caller.realm) == ()
+        assert await list_sessions(caller.transport, "default") == ()
 
     Simulation(seed=1).run(scenario)
 
