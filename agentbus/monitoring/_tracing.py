@@ -26,7 +26,7 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._handler_context import Context, DerivedTrace
 from ..agents._middleware import BehaviorMiddleware, Handler, Middleware
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, DeadlineExceeded
 from ..messaging._inbound_message import Inbound
 from ..runtime._durable_worker import TURNS_OF
 from ..runtime._model_and_tool_metrics import MeteredCall, MeteredTurn, NodeMeters
@@ -47,6 +47,8 @@ except ImportError as error:
 
 CONTENT_CHARACTERS = 16_384
 """Texts and arguments are cut to this length."""
+DEADLINE_MARGIN_S = 0.1
+"""A caller's clock starts earlier, so its cancellation can arrive shortly before the handler's own deadline."""
 _FLAGS = (TraceFlags(TraceFlags.DEFAULT), TraceFlags(TraceFlags.SAMPLED))
 _OPERATIONS = {"turn": "invoke_agent", "tool": "execute_tool", "model": "chat"}
 _CONTENT = {
@@ -139,6 +141,9 @@ class _SpanMiddleware(BehaviorMiddleware):
             except Exception as error:
                 self._mark_failed(span, error)
                 raise
+            except asyncio.CancelledError as error:
+                self._mark_overdue(span, ctx, error)
+                raise
             finally:
                 otel_context.detach(token)
                 span.end()
@@ -186,6 +191,13 @@ class _SpanMiddleware(BehaviorMiddleware):
         if self._content:
             span.record_exception(error)
 
+    def _mark_overdue(self, span: Span, ctx: Context, cancellation: asyncio.CancelledError) -> None:
+        """Record a cancellation at the request's deadline. A caller that leaves earlier is not an error."""
+        left_s = ctx.deadline_s
+        if left_s is not None and left_s <= DEADLINE_MARGIN_S:
+            error = DeadlineExceeded("the handler was cancelled at the request's deadline")
+            self._mark_failed(span, error.with_traceback(cancellation.__traceback__))
+
     # -- turns, tools and models ---------------------------------------------------------------------------------------
 
     @contextmanager
@@ -200,6 +212,9 @@ class _SpanMiddleware(BehaviorMiddleware):
         token = otel_context.attach(trace.set_span_in_context(span)) if call.kind == "tool" else None
         try:
             yield
+        except asyncio.CancelledError as error:
+            self._mark_overdue(span, ctx, error)
+            raise
         finally:
             if token is not None and asyncio.current_task() is task:
                 otel_context.detach(token)

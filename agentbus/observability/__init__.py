@@ -6,6 +6,7 @@ TYPE_CHECKING = False  # ``agentbus --help`` does not wait for the import of `ty
 
 if TYPE_CHECKING:
     from ._charts import Canvas, html_page
+    from ._log_fields import log_fields
     from ._log_setup import configure
 else:
     from .._lazy import lazy_exports
@@ -14,8 +15,9 @@ else:
         __name__,
         {
             "agentbus.observability._charts": ("Canvas", "html_page"),
+            "agentbus.observability._log_fields": ("log_fields",),
             "agentbus.observability._log_setup": ("configure",),
         },
     )
 
-__all__ = ["Canvas", "configure", "html_page"]
+__all__ = ["Canvas", "configure", "html_page", "log_fields"]

@@ -23,17 +23,20 @@ from typing import TYPE_CHECKING, Any
 import structlog
 
 from ..errors import ConfigurationError
+from ._log_fields import log_fields
 from ._terminal_escaping import json_text, printable_lines
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger
 
-KEYS = ("timestamp", "level", "event", "logger", "realm", "node", "agent", "behavior", "message_id")
+KEYS = ("timestamp", "level", "event", "logger", "realm", "node", "agent", "behavior", "message_id", "trace_id")
 """The keys that have the same meaning in every log event. Other keys come after them."""
 LEVELS = ("debug", "info", "warning", "error", "critical")
 DEFAULT_LEVEL = "info"
 
 _HANDLER = "agentbus"
+_RECORD_ATTRIBUTES = frozenset((*vars(logging.makeLogRecord({})), "message", "asctime"))
+_RESERVED = frozenset(("timestamp", "level", "event", "logger", "exception", "_record", "_from_structlog"))
 
 
 def configure(level: str = DEFAULT_LEVEL, json: bool | None = None) -> bool:
@@ -93,7 +96,25 @@ def _shared() -> Sequence[Processor]:
         structlog.stdlib.add_logger_name,
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
+        _add_handler_fields,
     )
+
+
+def _add_handler_fields(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+    """Add the fields of the running handler. The line's own values take precedence."""
+    fields = log_fields()
+    # A node's own tasks can outlive the handler that caused their start, so their lines are not about its message.
+    if "realm" in event and "node" in event and event.get("message_id") != fields.get("message_id", ""):
+        return event
+    return {**fields, **event}
+
+
+def _add_extra(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+    """Add the values of `logging`'s ``extra=``. A key that the format needs for itself gets the prefix ``extra_``."""
+    for key, value in vars(event["_record"]).items():
+        if key not in _RECORD_ATTRIBUTES:
+            event[f"extra_{key}" if key in _RESERVED else str(key)] = value
+    return event
 
 
 def _renderers(json: bool) -> Sequence[Processor]:
@@ -134,7 +155,7 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
     handler.set_name(_HANDLER)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=_shared(),
+            foreign_pre_chain=(_add_extra, *_shared()),
             processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render],
         )
     )

@@ -51,6 +51,7 @@ from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
 from ..messaging._site_streams import ContentPending
 from ..observability._counters import Backlog
+from ..observability._log_fields import HANDLED
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
@@ -208,7 +209,6 @@ class DurableWorker(BehaviorWorker):
 
     async def _run(self, context: contextvars.Context) -> None:
         host, mailbox, counters, time = self.host, self.mailbox, self.counters, self.host.port.bus.loop.time
-        clean = context.copy()
         start = now = time()
         while host.running:
             if self._reported_s < now - self.on_spec.ack_wait_s:  # inlines the check of `_let_go` for speed
@@ -221,8 +221,11 @@ class DurableWorker(BehaviorWorker):
             inbound, _ = mailbox.take()
             began, job = now, _job(inbound)
             known = identity_of(job)
+            ctx = Context(host, inbound, 0, self._first)
+            HANDLED.set(ctx)
+            clean = context.copy()
             try:
-                await self._handle(inbound, job, known)
+                await self._handle(inbound, job, known, ctx)
             finally:
                 self._held.pop(known, None)
                 now = time()
@@ -235,13 +238,14 @@ class DurableWorker(BehaviorWorker):
                 await asyncio.sleep(0)
                 start = now = time()
 
-    async def _handle(self, inbound: Inbound, job: Job, known: Hashable) -> None:
-        """Handles an event and settles it. `known` is the event's identity."""
+    async def _handle(self, inbound: Inbound, job: Job, known: Hashable, context: Context) -> None:
+        """Handles an event and settles it. `known` is the event's identity, and `context` is for a first attempt."""
         if inbound.frame.type == LARGE_TYPE:
             whole = await self._whole(inbound, job)
             if whole is None:
                 return
             inbound, job = whole, _job(whole)
+            context = Context(self.host, inbound, 0, self._first)
         try:
             message = self.parse(inbound, 0)
         except SchemaMismatch as error:
@@ -256,7 +260,7 @@ class DurableWorker(BehaviorWorker):
                 return
             attempts, number = started
             attempt = number, self._patience.spent(attempts)
-        context = Context(self.host, inbound, 0, attempt)
+            context = Context(self.host, inbound, 0, attempt)
         unsaved, saved = self.unsaved, False
         try:
             if unsaved is None:

@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from operator import length_hint
 
 from google.protobuf.message import DecodeError
@@ -16,6 +17,7 @@ from ..agents._handler_context import Context
 from ..agents._middleware import Handler
 from ..errors import AgentBusError, SchemaMismatch
 from ..messaging._inbound_message import Inbound
+from ..observability._log_fields import HANDLED
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._mailbox import part
 from ._task_errors import failure_of
@@ -45,11 +47,12 @@ class EventWorker(BehaviorWorker):
     Updating it for each message would add 5% to the cost of an event.
     """
 
-    __slots__ = ("_dropped_at_stop", "_left", "_unsettled")
+    __slots__ = ("_dropped_at_stop", "_left", "_singly", "_unsettled")
 
     def __init__(self, host: AgentView, spec: OnSpec | RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self._left = _NOTHING  # the messages of the current frame that have not started
+        self._singly = False  # whether a handler has logged from another task or thread
         self._unsettled = 0  # how many there were at the last `_settle`
         self._dropped_at_stop: int | None = None  # None unless the agent is stopping
 
@@ -88,15 +91,17 @@ class EventWorker(BehaviorWorker):
 
     async def _run(self, context: contextvars.Context) -> None:
         loop, mailbox = self.host.port.bus.loop, self.mailbox
-        start, clean = loop.time(), context.copy()
+        start = loop.time()
         while mailbox.waiting and self.host.running and not mailbox.halted:
             # Taking a whole frame is faster. Messages are taken singly if several tasks share a frame, or if the
-            # mailbox must be able to drop the rest of it.
-            if self.spec.concurrency == 1 and self.spec.overflow != "drop_oldest":
+            # mailbox must be able to drop the rest of it. For the third reason, see `_logging_context`.
+            if self.spec.concurrency == 1 and self.spec.overflow != "drop_oldest" and not self._singly:
                 inbound, first = mailbox.take_frame()
                 payloads = inbound.frame.payloads
                 self._left = left = iter(payloads[first:] if first else payloads)
                 self._unsettled = len(payloads) - first
+                HANDLED.set(partial(self._logging_context, inbound, left))
+                clean = context.copy()
                 try:
                     await self._frame(inbound, first, left, context, clean)
                 finally:
@@ -106,6 +111,8 @@ class EventWorker(BehaviorWorker):
             else:
                 inbound, index = mailbox.take()
                 single = part(inbound, range(index, index + 1))
+                HANDLED.set(Context(self.host, single, 0))
+                clean = context.copy()
                 await self._frame(single, 0, iter(single.frame.payloads), context, clean)
             if not self.contexts.unchanged(context, clean):
                 break
@@ -114,6 +121,24 @@ class EventWorker(BehaviorWorker):
                 start = loop.time()
         if mailbox.halted:
             self.reject_waiting("its agent is stopping")
+
+    def _logging_context(self, inbound: Inbound, left: Iterator[bytes]) -> Context:
+        """Returns the context for a log line, given a frame and its messages that have not started.
+
+        Setting a context variable for each event would be slow, so it is set for each frame. A task or thread that a
+        handler has started may outlive its event, and then cannot tell which event of the frame that was. Its line gets
+        no id instead of a wrong id, and from then on the worker takes events singly.
+        """
+        count = len(inbound.frame.payloads)
+        try:
+            inside = asyncio.current_task() in self.tasks
+        except RuntimeError:  # a thread
+            inside = False
+        if not inside:
+            self._singly = True
+        if inside or count == 1:
+            return Context(self.host, inbound, count - length_hint(left) - 1)
+        return Context(self.host)
 
     async def _frame(
         self,
@@ -175,7 +200,7 @@ class EventWorker(BehaviorWorker):
                     if time() - turn > SLICE_S:
                         await asyncio.sleep(0)
                         turn = time()
-                        if mailbox.halted or not host.running:
+                        if mailbox.halted or not host.running or self._singly:
                             return
         finally:
             counters.handled += index + 1 - first - missed

@@ -23,6 +23,7 @@ from ..messaging._accepted_request_tracking import FIRST_S, LONG_S, Accepted, Ha
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
 from ..messaging._sending_port import Port
 from ..messaging._serialization import full_name
+from ..observability._log_fields import HANDLED
 from ._behavior_worker import SLICE_S, BehaviorWorker, answer
 from ._keyed_queue import Taken
 from ._mailbox import begun_now
@@ -164,6 +165,8 @@ class RequestWorker(BehaviorWorker):
             try:
                 message = self.parse(inbound, index)
                 ctx = self._speaking(inbound, index, handling) if speaks else Context(host, inbound, index)
+                HANDLED.set(ctx)
+                clean = context.copy()
                 reply = await self.handler(message, ctx)
                 if not isinstance(reply, self.reply_type):
                     reply = self._spoken(reply, handling)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from typing import TypeVar
 
 from ..errors import said
+from ..observability._log_fields import HANDLED, HandledMessage
 
-C = TypeVar("C")
+C = TypeVar("C", bound=HandledMessage)
 
 
 def failure_of(raised: BaseException) -> Exception | None:
@@ -65,7 +67,12 @@ async def call(act: Callable[[C], Awaitable[None]], ctx: C) -> None:
     """Runs a tick or a hook. A stray `BaseException`, such as another task's `CancelledError`, is raised as an
     `Exception`.
     """
-    await apart(lambda: act(ctx))
+    token = HANDLED.set(ctx)
+    try:
+        await apart(lambda: act(ctx))
+    finally:
+        with suppress(ValueError):  # The garbage collector closes an abandoned task in another context.
+            HANDLED.reset(token)
 
 
 async def apart(act: Callable[[], Awaitable[None]]) -> None:

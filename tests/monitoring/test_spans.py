@@ -10,7 +10,7 @@ from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExport
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-from agentbus import Agent, HandlerFailed, Node, on, rpc
+from agentbus import Agent, DeadlineExceeded, HandlerFailed, Node, on, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.errors import ConfigurationError
 from agentbus.monitoring import spans
@@ -193,3 +193,16 @@ async def test_run_traces_across_processes_if_the_environment_names_a_collector(
     finally:
         server.kill()
     assert edges([*provider.exported(), *received]) == [("process a.take", ""), ("process b.take", "process a.take")]
+
+
+async def test_a_handler_that_times_out_has_a_span_with_an_error(provider):
+    class Stuck(Agent):
+        @rpc(StringValue, StringValue)
+        async def wait(self, text, ctx):
+            await asyncio.Event().wait()
+
+    async with Node("memory://", agents=[Stuck()], middleware=[spans(provider=provider)]) as node:
+        with pytest.raises(DeadlineExceeded):
+            await node.request(StringValue(), StringValue, timeout_s=0.3)
+    (span,) = provider.exported()
+    assert (span.status.code, attributes(span)["error.type"]) == (span.status.STATUS_CODE_ERROR, "DeadlineExceeded")
