@@ -1,14 +1,38 @@
-"""List all dead letters of a realm, one page at a time."""
+"""List all dead letters of a realm, one page at a time, and format their events."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from typing import NamedTuple
 
+from google.protobuf.descriptor_pool import Default, DescriptorPool
+from google.protobuf.json_format import Error as ProtobufJsonError
+from google.protobuf.json_format import MessageToJson
+from google.protobuf.message import DecodeError
+from google.protobuf.message_factory import GetMessageClass
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from .._subjects import type_name
+from ..declared._type_description_replies import DescribeTypes, TypeDescriptions
+from ..errors import AgentBusError
 from ..messaging._dead_letters import DeadLetter
+from ..messaging._inbound_message import is_json
+from ..messaging._serialization import LARGE_TYPE, SEALED, Frame, decode_frame
 from ..runtime._node import Node
 
 PAGE = 256
 """The number of dead letters per read. It is limited because each letter contains its event."""
+DESCRIBE_S = 1.0
+"""Seconds to wait for an agent to describe a type."""
+
+
+class Payload(NamedTuple):
+    """A serialized message. It has the same fields as a call that waits for approval, so one function formats both."""
+
+    type: str
+    payload: bytes
+    payload_size: int
 
 
 async def all_letters(node: Node, *, after: int = 0) -> AsyncIterator[DeadLetter]:
@@ -22,3 +46,56 @@ async def all_letters(node: Node, *, after: int = 0) -> AsyncIterator[DeadLetter
 def durable_of(letter: DeadLetter) -> str:
     """Return the durable name that gave up on the event."""
     return letter.consumer.partition("--")[0]
+
+
+def error_type_of(letter: DeadLetter) -> str:
+    """Return the name of the exception's class."""
+    return letter.reason.partition(":")[0]
+
+
+async def payload_text(node: Node, letter: DeadLetter, show_bytes: Callable[[Payload], str]) -> str:
+    """Format the event of a letter. Signatures are not checked, because an invalid signature also causes a letter.
+
+    Args:
+        show_bytes: Formats a message whose type neither this process nor the letter's agent can describe.
+    """
+    body = letter.body
+    if body[:1] != b"\x00":
+        if is_json(letter.headers):
+            return body.decode(errors="replace")
+        payload = Payload(type_name(letter.subject.split(".")[2]), body, len(body))
+    else:
+        try:
+            frame = _frame(body)
+        except AgentBusError as error:
+            return f"({error}; {len(body):,} bytes)"
+        if frame.type == LARGE_TYPE:
+            return "(The event exceeds the broker's size limit. Its content is stored with the letter, but not shown.)"
+        content = b"".join(frame.payloads[:1])
+        payload = Payload(frame.type, content, len(content))
+    with suppress(AgentBusError, DecodeError, ProtobufJsonError, KeyError, TypeError, ValueError):
+        pool = await _pool_with(node, payload.type, letter.behavior.partition(".")[0])
+        message = GetMessageClass(pool.FindMessageTypeByName(payload.type)).FromString(payload.payload)
+        if not len(UnknownFieldSet(message)):
+            return MessageToJson(message, preserving_proto_field_name=True, descriptor_pool=pool, ensure_ascii=False)
+    return show_bytes(payload)
+
+
+async def _pool_with(node: Node, kind: str, agent: str) -> DescriptorPool:
+    """Return the types as the agent describes them, or this process's types if the agent does not answer."""
+    try:
+        answer = await node.request(DescribeTypes(types=[kind]), TypeDescriptions, to=agent, timeout_s=DESCRIBE_S)
+    except AgentBusError:
+        return Default()
+    pool = DescriptorPool()
+    for file in answer.files.file:
+        pool.Add(file)
+    return pool
+
+
+def _frame(body: bytes) -> Frame:
+    if body[:2] != SEALED:
+        return decode_frame(body[2:])
+    from ..security._signed_frame_format import parsed  # This needs the extra ``security``.
+
+    return decode_frame(body[2 + parsed(body[2:])[1] :])

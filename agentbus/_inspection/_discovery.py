@@ -15,8 +15,9 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeVar, cast
 
 from ..observability._counters import Backlog, ModelCounters, RunningTurn, ToolCounters
+from ..observability._process_usage import ProcessUsage
 
-V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn)
+V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn, ProcessUsage)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +65,7 @@ class Service:
         epoch: the run of the agent's node, or 0.
         counters: the counts of each behavior, by name.
         tools, models, durables, turns: see `AgentStatistics`.
+        process: the host, CPU time and memory of the node's process. Older nodes do not report them.
     """
 
     id: str
@@ -90,6 +92,7 @@ class Service:
     models: Mapping[str, ModelCounters] = field(default_factory=dict[str, ModelCounters])
     durables: Mapping[str, Backlog] = field(default_factory=dict[str, Backlog])
     turns: tuple[RunningTurn, ...] = ()
+    process: ProcessUsage = field(default_factory=ProcessUsage)
 
     def uptime_s(self, now: datetime) -> float | None:
         """Return the seconds since the service started. This compares the clocks of two machines."""
@@ -158,6 +161,7 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         models=_by_name(ModelCounters, _mapping(data, "models")),
         durables=_by_name(Backlog, _mapping(data, "durables")),
         turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
+        process=_value(ProcessUsage, _mapping(data, "process")),
     )
 
 

@@ -15,7 +15,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeVar
+from pathlib import PurePath
+from string import punctuation
+from traceback import walk_tb
+from typing import TypeVar, cast
+from urllib.parse import quote, unquote
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
 from ..transports._domains import storage_timeout_s
@@ -29,13 +33,16 @@ from ._durable_streams import (
     DEAD_CONSUMER,
     DEAD_CONTENT,
     DEAD_ID,
+    DEAD_RAISED_AT,
     DEAD_REASON,
     DEAD_REST,
     DEAD_SEQUENCE,
+    DEAD_TRACEBACK,
     DurableStreams,
 )
 from ._inbound_message import header
 from ._large_message_receiver import LargeJob
+from ._realm_event_history import error_fields
 from ._sending_port import Port
 from ._serialization import ReturnedEvent
 
@@ -49,6 +56,9 @@ LOOK_S = 5.0
 """Seconds to wait for the next letter of a listing."""
 HEAD = 1024
 """The maximum bytes of the headers of a piece."""
+TRACEBACK_BYTES = 8000
+"""The maximum size of a stored traceback. It is also at most an eighth of the broker's size limit."""
+_UNQUOTED = punctuation.replace("%", "") + " "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +77,10 @@ class DeadLetter:
         sequence: The event's sequence number in the log.
         body: The event's stored body.
         headers: The event's stored headers.
+        raised_at: The line that raised the error, such as ``billing.py:42 in Billing.invoice``. Empty in letters of
+            older releases, and if no code raised the error.
+        traceback: The last 8,000 bytes of the error's traceback, without local variables. Empty in letters of older
+            releases.
     """
 
     number: int
@@ -79,6 +93,8 @@ class DeadLetter:
     sequence: int
     body: bytes
     headers: Mapping[str, str]
+    raised_at: str = ""
+    traceback: str = ""
 
 
 async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: int, error: BaseException) -> None:
@@ -91,6 +107,7 @@ async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: 
     headers[DEAD_ATTEMPTS] = str(attempts)
     headers[DEAD_SEQUENCE] = str(job.sequence)
     headers[DEAD_CONSUMER] = consumer
+    headers |= _origin_headers(error, min(TRACEBACK_BYTES, port.bus.transport.max_payload // 8))
     # An event without a frame is identified by its header, which was removed above.
     if _is_foreign(job.body) and (own_id := header(job.headers or {}, MESSAGE_ID)):
         headers[DEAD_ID] = own_id
@@ -106,6 +123,23 @@ async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: 
         half = len(body) // 2
         rest = await store(subjects.dead(_REST), body[half:], message_id=f"{identity}:rest")
         await store(subject, body[:half], message_id=identity, headers={**headers, DEAD_REST: str(rest.sequence)})
+
+
+def _origin_headers(error: BaseException, limit: int) -> dict[str, str]:
+    """Return the headers that say where an error was raised, each with at most `limit` bytes."""
+    stack = error_fields(error)["stack"] if error.__traceback__ else ""
+    while isinstance(error, BaseExceptionGroup):  # All errors of a `TaskGroup` would share one line of asyncio.
+        error = cast("BaseExceptionGroup[BaseException]", error).exceptions[0]
+    # The folder is left out, because it differs between machines and between deployments.
+    places = [
+        f"{PurePath(frame.f_code.co_filename).name}:{line} in {frame.f_code.co_qualname}"[:200]
+        for frame, line in list(walk_tb(error.__traceback__))[-1:]
+    ]
+    texts = {DEAD_RAISED_AT: "".join(places), DEAD_TRACEBACK: stack}
+    encoded = {name: quote(text, _UNQUOTED, errors="replace") for name, text in texts.items()}
+    if len(encoded[DEAD_TRACEBACK]) > limit:
+        encoded[DEAD_TRACEBACK] = encoded[DEAD_TRACEBACK][-limit:].partition("%0A")[2]
+    return {name: text[:limit].strip() for name, text in encoded.items()}
 
 
 class DeadLetters:
@@ -296,6 +330,8 @@ def _letter(message: StoredMessage, realm: str) -> tuple[DeadLetter, int]:
         sequence=_number(headers.get(DEAD_SEQUENCE, "")),
         body=message.body,
         headers=stored,
+        raised_at=unquote(headers.get(DEAD_RAISED_AT, "")),
+        traceback=unquote(headers.get(DEAD_TRACEBACK, "")),
     )
     return letter, _number(headers.get(DEAD_REST, ""))
 

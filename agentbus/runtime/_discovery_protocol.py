@@ -78,11 +78,13 @@ def describe(spec: OnSpec) -> str:
     return ", ".join(parts)
 
 
-def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int = 0) -> bytes:
+def response(
+    verb: str, info: AgentInfo, statistics: AgentStatistics, count: int = 0, more: Mapping[str, object] | None = None
+) -> bytes:
     """Builds the reply to one of the `VERBS`.
 
     `count` is the number of agents on this node that answer the same query, so that the client can detect missing
-    replies. It is 0 for a query that names this agent.
+    replies. It is 0 for a query that names this agent. `more` is added to the ``data`` of a ``STATS`` reply.
     """
     body: dict[str, Any] = {
         "name": info.name,
@@ -122,7 +124,7 @@ def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int
                 data[key] = {name: asdict(counters) for name, counters in counted.items()}
         if statistics.turns:
             data["turns"] = [asdict(turn) for turn in statistics.turns]
-        body["data"] = data
+        body["data"] = {**data, **(more or {})}
     return json.dumps(body).encode()
 
 

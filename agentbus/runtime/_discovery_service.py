@@ -10,6 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
@@ -21,11 +22,13 @@ from ..bidding._decision_history import DecisionHistory, written
 from ..errors import AgentBusError
 from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
+from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
 from ..transports._interface import Headers, Subscription, Transport
 from ._agent_runner import AgentRunner
 from ._causality_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
+from ._model_and_tool_metrics import NodeMeters
 from ._peer_tags import tags_of
 
 AT_ONCE = 8
@@ -185,21 +188,25 @@ class DiscoveryService:
         if question is None or not self._may_answer(reply) or self._transport is None:
             return
         verb, name, identity = question
-        answer = partial(self._tell, verb, identity, reply)
+        more: dict[str, object] = {"process": asdict(process_usage())} if verb == "STATS" else {}
+        # Only a query that names a running turn gets its steps, because they would enlarge every reply.
+        if body and (cell := self._cells.get(name)) is not None:
+            more |= cell.port.bus.shared(NodeMeters)[name].steps_of(body.decode(errors="replace"))
+        answer = partial(self._tell, verb, identity, reply, more)
         if name:
             answer(name, 0)
         elif self._roll_call is not None:
             self._roll_call.ask([name for name, cell in self._cells.items() if not cell.ended], answer)
 
-    def _tell(self, verb: str, identity: str, reply: str, name: str, count: int) -> None:
-        """Sends the reply of one agent. For `count`, see `response`."""
+    def _tell(self, verb: str, identity: str, reply: str, more: Mapping[str, object], name: str, count: int) -> None:
+        """Sends the reply of one agent. For `more` and `count`, see `response`."""
         cell = self._cells.get(name)
         if cell is None or cell.ended or self._transport is None:
             return
         info = self.info(cell)
         if identity in ("", info.id):
             with suppress(AgentBusError):  # the connection is lost, or the reply is too large
-                self._transport.send(reply, response(verb, info, cell.statistics(), count))
+                self._transport.send(reply, response(verb, info, cell.statistics(), count, more))
 
     def _may_answer(self, reply: str) -> bool:
         return bool(reply) and (not self._inboxes_only or Subjects(self._realm).is_inbox(reply))

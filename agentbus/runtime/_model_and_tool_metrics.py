@@ -6,7 +6,8 @@ belongs to the turn that handles the same message.
 
 from __future__ import annotations
 
-from collections import Counter
+import asyncio
+from collections import Counter, deque
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -26,6 +27,8 @@ MAX_NAMES = 256
 OTHER = "(other)"
 MAX_LISTED = 64
 """The number of running turns that an agent lists."""
+MAX_STEPS = 200
+"""The number of steps that a turn records. Beyond that, the oldest are only counted."""
 
 C = TypeVar("C", ToolCounters, ModelCounters)
 
@@ -41,6 +44,7 @@ class MeteredCall:
         content: The ``arguments`` and ``result`` of a tool, or the ``input`` and ``output`` of a model.
         wants_content: Whether a trace includes the content.
         span: Reserved for the tracer.
+        began_s: The loop time of the start.
     """
 
     kind: Literal["turn", "tool", "model"]
@@ -55,6 +59,7 @@ class MeteredCall:
     provider: str = "agentbus"
     wants_content: bool = False
     span: object = None
+    began_s: float = 0.0
 
     def used(self, input_tokens: int, output_tokens: int) -> None:
         """Set the tokens of a model call."""
@@ -66,6 +71,23 @@ class MeteredCall:
         """Count the call as failed, although the block raises nothing."""
         keep_private(error)
         self.error = error
+
+
+@dataclass(slots=True)
+class TurnStep:
+    """A model call, a tool call or a wait for an approval within a turn.
+
+    Attributes:
+        start_s, end_s: Seconds since the turn began. `end_s` is None while the step runs.
+        error: The type of the exception that ended the step.
+    """
+
+    kind: str
+    name: str
+    start_s: float
+    end_s: float | None = None
+    error: str = ""
+    tokens: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -80,6 +102,13 @@ class MeteredTurn(MeteredCall):
     models: Counter[str] = field(default_factory=Counter[str])
     tools: Counter[str] = field(default_factory=Counter[str])
     tool_failures: int = 0
+    steps: deque[TurnStep] = field(default_factory=lambda: deque(maxlen=MAX_STEPS))
+    step_count: int = 0
+
+    def step_details(self) -> dict[str, object]:
+        """Return the steps as they appear in the history."""
+        rows = [(step.kind, step.name, step.start_s, step.end_s, step.error, step.tokens) for step in self.steps]
+        return {"steps": rows, "step_count": self.step_count}
 
 
 CallTracer = Callable[[Context, MeteredCall], AbstractContextManager[object]]
@@ -101,6 +130,13 @@ class AgentMeters:
         """Return the oldest running turns."""
         oldest = islice(self.turns.values(), MAX_LISTED)
         return tuple(RunningTurn(turn.id, turn.name, turn.session, turn.durable, turn.started_s) for turn in oldest)
+
+    def steps_of(self, turn_id: str) -> dict[str, object]:
+        """Return the steps of a running turn and its duration so far, or nothing if it does not run here."""
+        for turn in self.turns.values():
+            if turn.id == turn_id:
+                return turn.step_details() | {"duration_s": asyncio.get_running_loop().time() - turn.began_s}
+        return {}
 
 
 class NodeMeters(dict[str, AgentMeters]):
@@ -140,7 +176,7 @@ def metered_turn(
         yield outer
         return
     turn = turns[key] = MeteredTurn("turn", behavior or _behavior(ctx), id=durable_id or ctx.message_id)
-    turn.session, turn.durable, turn.started_s, began_s = session, bool(durable_id), ctx.clock(), ctx.now()
+    turn.session, turn.durable, turn.started_s, turn.began_s = session, bool(durable_id), ctx.clock(), ctx.now()
     try:
         with _traced(ctx, turn):
             yield turn
@@ -153,13 +189,13 @@ def metered_turn(
     finally:
         del turns[key]
         if turn.outcome:
-            _write_turn(ctx, turn, sender or ctx.sender, ctx.now() - began_s)
+            _write_turn(ctx, turn, sender or ctx.sender, ctx.now() - turn.began_s)
 
 
 def _write_turn(ctx: Context, turn: MeteredTurn, sender: str, duration_s: float) -> None:
     names = ("id", "session", "durable", "outcome", "input_tokens", "output_tokens", "cents", "models", "tools")
     details = {name: getattr(turn, name) for name in (*names, "tool_failures")}
-    details |= {"sender": sender, "duration_s": round(duration_s, 6)}
+    details |= {"sender": sender, "duration_s": round(duration_s, 6)} | turn.step_details()
     error_type = type(turn.error).__name__ if turn.error is not None else ""
     history = ctx._host.port.bus.shared(HistoryWriter)
     history.add("turn", agent=ctx._host.name, behavior=turn.name, error_type=error_type, details=details)
@@ -199,11 +235,34 @@ def call_elsewhere(
     ctx: Context, kind: Literal["tool", "model"], name: str, price: tuple[float, float] | None = None
 ) -> Generator[MeteredCall]:
     """Add a call that another agent runs and counts to the sums of this turn."""
-    call = MeteredCall(kind, name, running_turn(ctx), price)
+    call = MeteredCall(kind, name, running_turn(ctx), price, began_s=ctx.now())
     try:
-        yield call
+        with turn_step(ctx, kind, name, call):
+            yield call
     finally:
         _add_to_turn(call)
+
+
+@contextmanager
+def turn_step(ctx: Context, kind: str, name: str, call: MeteredCall | None = None) -> Generator[None]:
+    """Record the block as a step of the running turn. A `call` adds its tokens, its error and its `began_s`."""
+    turn = running_turn(ctx)
+    if turn is None:
+        yield
+        return
+    step = TurnStep(kind, name[:100], round(ctx.now() - turn.began_s, 6))
+    turn.steps.append(step)
+    turn.step_count += 1
+    try:
+        yield
+    except BaseException as error:
+        step.error = type(error).__name__[:100] if isinstance(error, Exception) else "cancelled"
+        raise
+    finally:
+        step.end_s = round(ctx.now() - turn.began_s, 6)
+        if call is not None:
+            step.start_s, step.tokens = round(call.began_s - turn.began_s, 6), call.input_tokens + call.output_tokens
+            step.error = type(call.error).__name__[:100] if call.error is not None else step.error
 
 
 def _add_to_turn(call: MeteredCall) -> None:
@@ -220,9 +279,9 @@ def _add_to_turn(call: MeteredCall) -> None:
 
 @contextmanager
 def _counted(ctx: Context, call: MeteredCall, counters: ToolCounters | ModelCounters) -> Generator[None]:
-    began_s = ctx.now()
+    call.began_s = began_s = ctx.now()
     try:
-        with _traced(ctx, call):
+        with turn_step(ctx, call.kind, call.name, call), _traced(ctx, call):
             yield
     finally:
         counters.calls += 1

@@ -134,4 +134,4 @@ async def test_show_knows_the_well_known_types_without_a_running_agent(server: N
         await node.publish(StringValue(value="tea"), durable=True)
         await until(lambda: node.agent_statistics("shop").behaviors["pack"].dead_lettered == 1)
     shown = await agentbus("dead", "show", "1", "--url", server.url, "--realm", realm)
-    assert shown.out.splitlines()[-1] == '"tea"'
+    assert shown.out.splitlines()[-2:] == ["ValueError", '"tea"']

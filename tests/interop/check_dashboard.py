@@ -1,6 +1,7 @@
 """The dashboard's page in Chromium, with a real network behind it. Run it with `make browser`.
 
-With `SCREENSHOTS=docs/images`, the tests also write the pictures of the guide and of the README.
+With `SCREENSHOTS=docs/images`, the tests also write the pictures of the guide and of the README. `PHONE_SCREENSHOTS`
+names a folder for a picture of each view at the width of a phone.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ async def browser_page():
     offline = ["--disable-background-networking", "--disable-component-update", "--no-proxy-server"]
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=shutil.which("chromium"), args=offline)
-        page = await browser.new_page(viewport=DESKTOP)
+        page = await browser.new_page(viewport=DESKTOP, has_touch=True)
         errors = []
         page.on("pageerror", errors.append)
         yield page
@@ -69,6 +70,8 @@ async def check_view(page, name, text):
     await check_accessibility(page)
     if name == "problems":
         await screenshot(page, "phone")
+    if folder := os.environ.get("PHONE_SCREENSHOTS"):
+        await page.screenshot(path=f"{folder}/{name or 'other'}.png", full_page=True)
     await page.set_viewport_size(DESKTOP)
     await page.locator("#theme").click()
 
@@ -125,6 +128,7 @@ async def test_each_view_and_control(server, tmp_path):
 
 async def look_at_views(page):
     await follow(page, "Nodes")
+    await expect(page.locator(".process").first).to_contain_text(re.compile(r"CPU[\d.]+ %Memory[\d,.]+ MiB"))
     await check_view(page, "nodes", "labels (given up)")
     await follow(page, "Conversations")
     await check_view(page, "conversations", "of 3.5 cents")
@@ -132,6 +136,7 @@ async def look_at_views(page):
     await check_view(page, "", "A conversation of")
     await follow(page, re.compile(r"\d\d:\d\d"), "main")
     await check_view(page, "turn", "assistant asks stock")
+    await expect(page.locator(".waterfall .badge")).to_have_text(["model", "tool", "model"])
     await follow(page, "History")
     await page.get_by_role("searchbox").fill("assistant")
     await page.keyboard.press("Enter")
@@ -146,16 +151,43 @@ async def look_at_views(page):
     await check_view(page, "", "no shelf for sail")
     await expect(page.locator("pre").first).to_be_visible()  # An open traceback survives the updates.
     await follow(page, "stock", "main")
+    await read_chart(page)
     await check_view(page, "agent", "Knows what is in the warehouse")
+
+
+async def read_chart(page):
+    """Move the cursor of a chart with the keyboard, a finger and the mouse."""
+    await follow(page, "15 min", "main")
+    await expect(page.locator(".ranges [aria-current]")).to_have_text("15 min")
+    chart = page.get_by_role("slider", name="Messages a second")
+    await expect(chart).to_have_attribute("aria-valuemax", re.compile(r"[3-9]|\d\d"))
+    await chart.press("Home")
+    await chart.press("ArrowRight")
+    await expect(chart).to_have_attribute("aria-valuenow", "1")
+    await expect(chart).to_have_attribute("aria-valuetext", re.compile(r"[\d.]+, \d\d:\d\d:\d\d, mean of \d+ s"))
+    await chart.tap(position={"x": 20, "y": 50})
+    await expect(chart).to_have_attribute("aria-valuenow", "0")
+    await chart.hover(position={"x": (await chart.bounding_box())["width"] - 2, "y": 50})
+    await expect(chart).not_to_have_attribute("aria-valuenow", "0")
+    await expect(chart.locator("circle")).to_have_count(1)
 
 
 async def use_controls(page, shop):
     await follow(page, "Dead letters")
     await check_view(page, "dead-letters", "3 dead letters")
+    await follow(page, "List the letters", "main")
+    await check_view(page, "", "Letter 1")
+    await follow(page, "Letter 1", "main")
+    await check_view(page, "dead-letter", '"item": "oars"')
+    await expect(page.locator("pre").last).to_contain_text("in invoice")
+    await follow(page, "Dead letters")
+    await expect(page.locator("main")).to_contain_text("List the letters")
+    await page.get_by_role("searchbox").fill("oars")
+    await page.keyboard.press("Enter")
     shop.billing.fixed = True
     await confirm(page, "Retry 2", "Deliver 2 dead letters again?")
     await expect(page.get_by_role("status")).to_contain_text("Retried 2 dead letters")
-    await expect(page.locator("main")).not_to_contain_text("oars")
+    await follow(page, "Dead letters")
     await confirm(page, "Drop 1", "Delete 1 dead letter permanently?")
     await expect(page.locator("main")).to_contain_text("There are no dead letters")
     assert shop.billing.billed == ["oars", "oars"]

@@ -2,7 +2,7 @@
 
 'ls' lists the dead letters, oldest first, with the reason for each failure.
 
-'show' prints one dead letter and its message.
+'show' prints one dead letter, with its traceback and its message.
 
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first.
 
@@ -118,11 +118,13 @@ async def show(arguments: Namespace) -> None:
     seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
     told = {**_as_json(letter), "messages": seen}
     if arguments.json:
-        output.record(told)
+        output.record({**told, "traceback": letter.traceback})
         return
     for name, value in told.items():
         if name != "messages" and value not in ("", {}):
             output.line(f"{name:<9} {printable(str(value))}")
+    for line in letter.traceback.splitlines():
+        output.line(printable(line))
     for message in seen:
         output.line(output.compact(message.get("message", message)))
         if "unknown_fields" in message:
@@ -204,6 +206,7 @@ def _as_json(letter: DeadLetter) -> dict[str, Any]:
         "behavior": letter.behavior,
         "attempts": letter.attempts,
         "reason": letter.reason,
+        "raised_at": letter.raised_at,
         "subject": letter.subject,
         "sequence": letter.sequence,
         "headers": dict(letter.headers),

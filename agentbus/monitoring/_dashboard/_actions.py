@@ -68,14 +68,14 @@ class PageActions:
     async def _letters(self, action: str, body: Body) -> str:
         """Retry or drop the letters that the page has counted. `through` excludes letters that came later."""
         pending, letters = self._facts.pending, self._facts.node.dead_letters
-        texts = {name: _field(body, name, str) for name in ("failure", "behavior", "reason")}
+        texts = {name: _field(body, name, str) for name in ("failure", "behavior", "reason", "group")}
         through = _field(body, "through", int, required=True)
         async with self._changing_letters:
             await pending.read_letters()
             chosen = pending.select(**texts, through=through)
             if not chosen:
                 raise Refused("these dead letters were already retried or dropped")
-            done, why = 0, texts["reason"] or texts["failure"]
+            done, why = 0, texts["reason"] or texts["group"] or texts["failure"]
             try:
                 for letter in chosen:
                     await (letters.retry if action == "retry" else letters.drop)(letter.number)

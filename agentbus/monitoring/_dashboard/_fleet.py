@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 
 from ..._inspection._discovery import Service
 from ...messaging._realm_event_history import HistoryEntry
 from ...observability._counters import Backlog
+from ._samples import HOUR_S, AgentSamples
 
-SAMPLES = 60
-"""The number of points in an agent's charts."""
+MAX_ABSENT = 1000
+"""The number of agents that no longer answer, and whose charts are still stored."""
 GAP_S = 30.0
-"""After a longer pause between two rounds, charts and trends start again."""
+"""After a longer pause between two rounds, current rates and trends start again."""
 MISSES = 2
 """A node has vanished when it has missed this many consecutive rounds."""
 TREND_S = 10.0
@@ -69,7 +71,8 @@ class Fleet:
     Attributes:
         at_s: The time of the last round, or None.
         rates: Messages a second, by service ID.
-        samples: The time, rate and mean latency of each round, by agent name.
+        cpu: The CPU cores that a node's process uses, by node and epoch.
+        samples: The last hour, by agent name.
         silent: By node and epoch.
         queues: By ``("durable", name)`` or ``("mailbox", agent)``.
     """
@@ -78,16 +81,19 @@ class Fleet:
         self.at_s: float | None = None
         self.services: dict[str, Service] = {}
         self.rates: dict[str, float] = {}
-        self.samples: dict[str, deque[tuple[float, float, float | None]]] = {}
+        self.cpu: dict[tuple[str, int], float] = {}
+        self.samples: dict[str, AgentSamples] = {}
         self.silent: dict[tuple[str, int], Silence] = {}
         self.queues: dict[tuple[str, str], QueueTrend] = {}
 
     def observe(self, services: Sequence[Service], expected: Iterable[tuple[str, int]], now_s: float) -> None:
         """Add a round. `expected` has the name and epoch of each node that should have answered."""
+        if self.at_s is None or now_s <= self.at_s:
+            self.samples = {}
+        else:  # The counters also give the mean over a time in which nobody watched.
+            self._sample(services, self.at_s, now_s)
         if self.at_s is None or not 0 < now_s - self.at_s <= GAP_S:
-            self.rates, self.samples, self.queues = {}, {}, {}
-        else:
-            self._sample(services, now_s - self.at_s, now_s)
+            self.rates, self.cpu, self.queues = {}, {}, {}
         before, self.at_s, self.services = self.services.values(), now_s, {service.id: service for service in services}
         self._follow_queues(now_s)
         self.silent = {
@@ -108,18 +114,25 @@ class Fleet:
     def named(self, agent: str) -> list[Service]:
         return [service for service in self.services.values() if service.name == agent]
 
-    def _sample(self, services: Sequence[Service], elapsed_s: float, now_s: float) -> None:
+    def _sample(self, services: Sequence[Service], since_s: float, now_s: float) -> None:
         messages, busy_s = Counter[str](), dict[str, float]()
-        self.rates = {}
+        self.rates, self.cpu, elapsed_s = {}, {}, now_s - since_s
         for service in services:
             if (before := self.services.get(service.id)) is not None:
                 count = max(0, service.handled + service.failed - before.handled - before.failed)
                 self.rates[service.id] = count / elapsed_s
+                if service.process.host:
+                    used_s = max(0.0, service.process.cpu_s - before.process.cpu_s)
+                    self.cpu[service.node, service.epoch] = used_s / elapsed_s
                 messages[service.name] += count
                 busy_s[service.name] = busy_s.get(service.name, 0.0) + max(0.0, _busy_s(service) - _busy_s(before))
-        self.samples = {name: self.samples.get(name) or deque(maxlen=SAMPLES) for name in messages}
         for name, count in messages.items():
-            self.samples[name].append((now_s, count / elapsed_s, busy_s[name] / count if count else None))
+            self.samples[name] = self.samples.pop(name, None) or AgentSamples()
+            self.samples[name].add(since_s, now_s, count, busy_s[name])
+        absent = list(islice(self.samples, len(self.samples) - len(messages)))  # These come first, oldest first.
+        for place, name in enumerate(absent):
+            if len(absent) - place > MAX_ABSENT or self.samples[name].last_s < now_s - HOUR_S:
+                del self.samples[name]
 
     def _follow_queues(self, now_s: float) -> None:
         found: dict[tuple[str, str], tuple[str, Backlog]] = {}

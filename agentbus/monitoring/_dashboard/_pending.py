@@ -11,8 +11,9 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..._inspection._dead_letters import all_letters, durable_of
+from ..._inspection._dead_letters import all_letters, durable_of, error_type_of
 from ..._inspection._queries import CommandConnection
+from ...messaging._dead_letters import DeadLetter
 from ...runtime._node import Node
 from ...transports._interface import Inspecting
 
@@ -25,13 +26,27 @@ MAX_BUDGETS = 1000
 
 
 class LetterSummary(NamedTuple):
-    """A dead letter without its event."""
+    """A dead letter without its event.
+
+    Attributes:
+        group: Equal for the letters of one handler, exception type and raising line. Older letters have no line.
+    """
 
     number: int
     at_s: float
     behavior: str
     durable: str
     reason: str
+    error_type: str = ""
+    raised_at: str = ""
+    group: str = ""
+
+
+def summary_of(letter: DeadLetter) -> LetterSummary:
+    behavior, error_type, raised_at = letter.behavior[:200], error_type_of(letter)[:200], letter.raised_at[:200]
+    group = f"{behavior} {error_type} {raised_at}".rstrip()
+    texts = (behavior, durable_of(letter)[:200], letter.reason[:400], error_type, raised_at, group)
+    return LetterSummary(letter.number, letter.time_s, *map(sys.intern, texts))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,8 +95,7 @@ class PendingWork:
             letters = list(self.letters) if state.messages - messages == state.last - last > 0 else []
             if len(letters) < MAX_LETTERS:
                 async for each in all_letters(node, after=letters[-1].number if letters else 0):
-                    texts = map(sys.intern, (each.behavior[:200], durable_of(each)[:200], each.reason[:400]))
-                    letters.append(LetterSummary(each.number, each.time_s, *texts))
+                    letters.append(summary_of(each))
                     if len(letters) == MAX_LETTERS:
                         break
             self.letters, self._stored = letters, (state.messages, state.last)
@@ -115,15 +129,23 @@ class PendingWork:
             found.append(use)
         self.budgets = sorted(found, key=lambda use: -use.share)[:MAX_BUDGETS]
 
+    def groups(self, letters: list[LetterSummary] | None = None) -> dict[str, list[LetterSummary]]:
+        """Return the letters by their `group`, largest group first. The default is all letters."""
+        groups: dict[str, list[LetterSummary]] = {}
+        for letter in self.letters if letters is None else letters:
+            groups.setdefault(letter.group, []).append(letter)
+        return dict(sorted(groups.items(), key=lambda item: -len(item[1])))
+
     def select(
-        self, *, failure: str = "", behavior: str = "", reason: str = "", through: int = 0
+        self, *, failure: str = "", behavior: str = "", reason: str = "", group: str = "", through: int = 0
     ) -> list[LetterSummary]:
-        """Return the letters whose reason contains `failure`, or that have exactly this behavior and reason."""
+        """Return the letters whose reason contains `failure`, and that match the other given values exactly."""
         wanted = failure.lower()
         return [
             letter
             for letter in self.letters
             if wanted in letter.reason.lower()
             and (not (behavior or reason) or (letter.behavior, letter.reason) == (behavior, reason))
+            and group in ("", letter.group)
             and (not through or letter.number <= through)
         ]

@@ -1,4 +1,4 @@
-"""Build the JSON for each view of the page. ``static/views.js`` has a function of the same name for each."""
+"""Build the JSON for each view of the page. ``VIEWS`` in ``static/views.js`` has a function for each."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._inspection._cause_tree import CauseTree, rows
+from ..._inspection._dead_letters import payload_text
 from ..._inspection._discovery import Service
 from ..._inspection._queries import find_chain
 from ...messaging._realm_event_history import HistoryEntry
@@ -25,9 +26,8 @@ from ._history_index import (
 from ._network import ANSWER_S, NetworkFacts
 from ._pending import LetterSummary
 from ._problems import Problem, find_problems
-
-if TYPE_CHECKING:
-    from ...security.approvals import WaitingCall
+from ._samples import HOUR_S
+from ._waterfall import ask_for_steps, waterfall
 
 Json = dict[str, Any]
 Query = Mapping[str, str]
@@ -38,20 +38,24 @@ CHIPS = 12
 """The number of agents that a node's tile shows before it is expanded."""
 TREE_S = 5.0
 """How long a tree of causes is reused."""
+LETTER_S = 15.0
+"""How long the formatted event of a dead letter is reused."""
+PAYLOAD_CHARACTERS = 65_536
 
 
 class PageViews:
     """Answers the page's requests for its views.
 
     Args:
-        show_request: Formats the request of a call that waits for approval.
+        show_request: Formats the request of a call that waits for approval, or the `Payload` of a dead letter.
         approval_hint: Explains why the page cannot approve calls, or is empty.
     """
 
-    def __init__(self, facts: NetworkFacts, show_request: Callable[[WaitingCall], str], approval_hint: str) -> None:
+    def __init__(self, facts: NetworkFacts, show_request: Callable[[Any], str], approval_hint: str) -> None:
         self._facts, self._show_request, self._approval_hint = facts, show_request, approval_hint
         self._descriptions: dict[str, Service] = {}
         self._trees: dict[str, tuple[float, list[tuple[str, str, str, str]]]] = {}
+        self._letters: dict[LetterSummary, tuple[float, Json]] = {}
         self.by_name: dict[str, Callable[[Query, list[Problem]], Awaitable[Json]]] = {
             "problems": self._problems,
             "nodes": self._nodes,
@@ -61,6 +65,7 @@ class PageViews:
             "turn": self._turn,
             "approvals": self._approvals,
             "dead-letters": self._dead_letters,
+            "dead-letter": self._dead_letter,
             "history": self._history,
         }
 
@@ -129,10 +134,20 @@ class PageViews:
                     "silent": not services and node in self._facts.history.running,
                     "started_s": _started_s(services[0]) if services else None,
                     "rate": sum(fleet.rates.get(service.id, 0.0) for service in services),
+                    "process": self._process(services[0]) if services else None,
                     "steps": [{"at_s": s.at_s, "stage": s.stage, "text": s.text, "by": len(s.by)} for s in steps],
                 }
             )
         return {"nodes": tiles}
+
+    def _process(self, service: Service) -> Json:
+        """Describe the process of an agent's node. Older nodes report only their version, if anything."""
+        return {
+            "host": service.process.host[:200],
+            "version": service.framework_version[:100],
+            "cpu": self._facts.fleet.cpu.get((service.node, service.epoch)),
+            "memory_bytes": service.process.memory_bytes,
+        }
 
     async def _agent(self, query: Query, _: list[Problem]) -> Json:
         name, fleet = query.get("name", ""), self._facts.fleet
@@ -167,7 +182,7 @@ class PageViews:
             "queues": queues,
             "tools": _summed(service.tools for service in services),
             "models": _summed(service.models for service in services),
-            "samples": list(fleet.samples.get(name, ())),
+            "samples": list(fleet.samples[name].points(time.time() - HOUR_S)) if name in fleet.samples else [],
             "failures": [_entry(entry) for entry in failures],
         }
 
@@ -208,7 +223,10 @@ class PageViews:
             ended = await facts.search(
                 ("turn", wanted), lambda e: e.kind == "turn" and e.details.get("id") == wanted, 1
             )
-        return {"turns": [_turn(entry) for entry in ended], "running": running, "tree": tree}
+        details = ended[0].details if ended else {}
+        if running and facts.node.transport.connected:
+            details = await ask_for_steps(facts.link, running[0]["agent"], wanted)
+        return {"turns": [_turn(entry) for entry in ended], "running": running, "tree": tree, **waterfall(details)}
 
     async def _history(self, query: Query, _: list[Problem]) -> Json:
         words = query.get("q", "").lower().split()[:20]
@@ -227,19 +245,33 @@ class PageViews:
         return found[:PAGE], found[PAGE - 1].sequence if len(found) > PAGE else 0
 
     async def _dead_letters(self, query: Query, _: list[Problem]) -> Json:
-        letters = self._facts.pending.select(failure=query.get("failure", ""))
-        groups: dict[tuple[str, str], list[LetterSummary]] = {}
-        for letter in letters:
-            groups.setdefault((letter.behavior, letter.reason), []).append(letter)
+        pending = self._facts.pending
+        letters = pending.select(failure=query.get("failure", ""), group=query.get("group", ""))
+        groups = list(pending.groups(letters).values())
         return {
             "count": len(letters),
             "through": letters[-1].number if letters else 0,
             "more": max(0, len(groups) - PAGE),
             "groups": [
-                group[0]._asdict() | {"count": len(group), "first_s": group[0].at_s, "last_s": group[-1].at_s}
-                for group in sorted(groups.values(), key=len, reverse=True)[:PAGE]
+                group[-1]._asdict() | {"count": len(group), "first_s": group[0].at_s, "last_s": group[-1].at_s}
+                for group in groups[:PAGE]
             ],
+            "letters": [letter._asdict() for letter in letters[: -PAGE - 1 : -1]] if query.get("group") else [],
         }
+
+    async def _dead_letter(self, query: Query, _: list[Problem]) -> Json:
+        facts, wanted = self._facts, query.get("number", "")
+        listed = next((each for each in facts.pending.letters if str(each.number) == wanted), None)
+        if listed is None:
+            return {"letter": None}
+        at_s, shown = self._letters.get(listed, (0.0, {}))
+        if time.time() - at_s > LETTER_S and facts.node.transport.connected:
+            letter = await facts.node.dead_letters.show(listed.number)
+            text = await payload_text(facts.node, letter, self._show_request)
+            shown = {"payload": text[:PAYLOAD_CHARACTERS], "omitted": max(0, len(text) - PAYLOAD_CHARACTERS)}
+            shown |= {"traceback": letter.traceback, "attempts": letter.attempts, "subject": letter.subject}
+            put_newest(self._letters, listed, (time.time(), shown), 16)
+        return {"letter": listed._asdict() | shown}
 
     async def _approvals(self, query: Query, _: list[Problem]) -> Json:
         facts, calls = self._facts, self._facts.pending.calls[:PAGE]

@@ -1,6 +1,6 @@
 // Builds and updates elements. Strings always become text nodes, so names and tracebacks are never parsed as markup.
 
-const SVG_TAGS = new Set(["svg", "path", "circle"]);
+const SVG_TAGS = new Set(["svg", "path", "circle", "line", "rect", "text", "title"]);
 const INVISIBLE = /(?![\n\t])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
 
 /** Replace control characters and invisible characters with their escape sequences. */

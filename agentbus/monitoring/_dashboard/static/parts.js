@@ -95,31 +95,3 @@ export const block = (text) => h("pre", { tabindex: 0 }, text);
 export function failure(error, stack) {
   return [error && h("p.error", error), stack && h("details", h("summary", "Traceback"), block(stack))];
 }
-
-/** A line chart of [time, value] pairs. A null value leaves a gap. */
-export function chart(title, points, format) {
-  const known = points.filter(([, value]) => value != null);
-  const peak = Math.max(0, ...known.map(([, value]) => value));
-  const [first, last] = [points[0]?.[0] ?? 0, points.at(-1)?.[0] ?? 0];
-  const runs = [[]];
-  for (const [at, value] of points) {
-    if (value == null) runs.push([]);
-    else runs.at(-1).push([((at - first) / (last - first || 1)) * 300, 78 - (value / (peak || 1)) * 70]);
-  }
-  const drawn = runs.filter((run) => run.length);
-  const line = (run) => `M${run.map((point) => point.map((value) => value.toFixed(1))).join("L")}h0`;
-  const area = (run) => `${line(run)}V80H${run[0][0].toFixed(1)}Z`;
-  const latest = known.length ? format(known.at(-1)[1]) : "–";
-  const summary = known.length ? `peak ${format(peak)} in the last ${duration(last - first)}` : "no messages yet";
-  return h(
-    "figure.card.chart",
-    h("figcaption", h("span.muted", title), h("strong", latest)),
-    h(
-      "svg",
-      { viewBox: "0 0 300 80", preserveAspectRatio: "none", role: "img", "aria-label": `${title}: ${summary}` },
-      h("path.area", { d: drawn.map(area).join("") }),
-      h("path.line", { d: drawn.map(line).join("") }),
-    ),
-    h("p.muted.small", summary),
-  );
-}

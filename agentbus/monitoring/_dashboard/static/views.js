@@ -1,10 +1,13 @@
 // One function for each view. It receives the view's facts, the address's parameters and the allowed controls.
 
+import { chart, rangeLinks } from "./charts.js";
+import { deadLetter, deadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
 import {
-  address, agentLink, ago, badge, block, chart, clock, control, duration, empty, failure, figures, heading, latency,
+  address, agentLink, ago, badge, block, clock, control, duration, empty, failure, figures, heading, latency,
   link, number, plural, searchForm, section, table, time,
 } from "./parts.js";
+import { waterfall } from "./waterfall.js";
 
 const TONES = {
   failure: "bad", given_up: "bad", tool_failure: "bad", model_failure: "bad", failed: "bad", vanished: "bad",
@@ -41,6 +44,14 @@ function problems({ problems, total, nodes, agents, rate, complete }, parameters
   ];
 }
 
+/** The process of a node. Older nodes do not report all of these values. */
+function processFacts({ host, version, cpu, memory_bytes }) {
+  const values = {
+    Host: host, Version: version, CPU: cpu != null && `${(100 * cpu).toFixed(1)} %`, Memory: memory_bytes && `${number(memory_bytes / 2 ** 20)} MiB`,
+  };
+  return h("dl.process", Object.entries(values).map(([name, value]) => h("div", h("dt", name), h("dd", value || "–"))));
+}
+
 function nodes({ nodes }) {
   const chip = (agent) => {
     const trouble = agent.problem ? "problem" : agent.state !== "running" && agent.state;
@@ -55,6 +66,7 @@ function nodes({ nodes }) {
       { "data-key": node.key },
       h("div.row", h("h2", node.name), state(node.state)),
       node.started_s && h("p.muted.small", `up ${duration(clock.now - node.started_s)} · ${number(node.rate)} messages/s`),
+      node.process && processFacts(node.process),
       node.silent && h("p.muted.small", "does not answer"),
       node.agents.length > 0 && h("ul.chips", node.agents.map(chip)),
       node.more.length > 0 &&
@@ -68,17 +80,16 @@ function nodes({ nodes }) {
   ];
 }
 
-function agent(facts, { name = "" }) {
+function agent(facts, parameters) {
+  const { name = "" } = parameters;
   const listed = (title, columns, rows, cells) => rows.length > 0 && section(title, table(columns, rows, cells));
-  const series = (index) => facts.samples.map((sample) => [sample[0], sample[index]]);
+  const series = (index) => facts.samples.map((sample) => ({ start: sample[3], end: sample[0], value: sample[index] }));
   return [
     heading(name || "Agent", facts.instances.length ? facts.description : "No agent with this name is running."),
-    facts.instances.length > 0 &&
-      h(
-        "div.charts",
-        chart("Rate", series(1), (rate) => `${number(rate)} messages/s`),
-        chart("Mean latency", series(2), latency),
-      ),
+    (facts.instances.length > 0 || facts.samples.length > 0) && [
+      rangeLinks("agent", parameters),
+      h("div.charts", chart("Messages a second", series(1), number, parameters), chart("Mean latency", series(2), latency, parameters)),
+    ],
     listed("Behaviors", ["Behavior", "Handles", "#Handled", "#Failed", "#Mean time"], facts.behaviors, (row) => [
       h("strong", row.name), h("span.muted", row.description), number(row.handled), number(row.failed), latency(row.mean_s),
     ]),
@@ -153,13 +164,15 @@ function conversation({ turns, running, sum, before }, parameters, controls) {
   ];
 }
 
-function turn({ turns, running, tree }, { id = "" }, controls) {
+function turn(facts, { id = "" }, controls) {
+  const { turns, running, tree } = facts;
   const cells = ([at, message, , answer]) => [h("span.time", at.slice(0, 12)), h("span.tree", message), answer];
   const forgotten = "No running node remembers this turn. Nodes keep their newest messages, and only until they stop.";
   return [
     heading("Turn", id),
     runningTurns(running, controls),
     turns.length > 0 && section("Result", turnTable(turns)),
+    section("Model calls, tool calls and approvals", waterfall(facts)),
     section("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : empty(forgotten)),
   ];
 }
@@ -180,32 +193,6 @@ function history(facts, parameters) {
     heading("History", "Failures, restarts, turns and actions of the last 24 hours", searchForm("history", "q", q, "Search the history")),
     facts.entries.length ? entries(facts.entries) : empty(q ? "No entry contains all these words." : "The history is empty."),
     older("history", parameters, facts.before),
-  ];
-}
-
-function deadLetters({ groups, count, through, more }, { failure: text = "" }, controls) {
-  const buttons = (amount, filter, detail) => {
-    const letters = plural(amount, "dead letter");
-    return controls.includes("retry") && h(
-      "div.buttons",
-      control(`Retry ${number(amount)}`, "retry", filter, `Deliver ${letters} again?`, { detail, tone: "primary" }),
-      control(`Drop ${number(amount)}`, "drop", filter, `Delete ${letters} permanently?`, { detail, tone: "danger" }),
-    );
-  };
-  const card = (group) =>
-    h(
-      "li.card",
-      { "data-key": `${group.behavior} ${group.reason}` },
-      h("div.row", h("h2", group.behavior), buttons(group.count, { behavior: group.behavior, reason: group.reason, through }, group.reason)),
-      h("p.muted", h("strong", plural(group.count, "letter")), " · first ", time(group.first_s), " · latest ", time(group.last_s), ` · durable name ${group.durable}`),
-      failure(group.reason),
-    );
-  const selection = `${plural(count, "dead letter")}${text && ` with “${text}” in the failure`}`;
-  return [
-    heading("Dead letters", "Durable events that their handler could not process", searchForm("dead-letters", "failure", text, "Filter by failure")),
-    count ? h("div.row.selection", h("strong", selection), groups.length > 1 && buttons(count, { failure: text, through }, selection)) : empty(text ? "No dead letter has this failure." : "There are no dead letters."),
-    h("ul.stack", groups.map(card)),
-    more > 0 && empty(`${plural(more, "more failure")} are not shown. Use the filter.`),
   ];
 }
 
@@ -240,5 +227,6 @@ export const VIEWS = {
   turn: [turn, "conversations"],
   approvals: [approvals, "approvals"],
   "dead-letters": [deadLetters, "dead-letters"],
+  "dead-letter": [deadLetter, "dead-letters"],
   history: [history, "history"],
 };
