@@ -13,6 +13,7 @@ number of the previous piece, and the letter holds the number of the last.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import PurePath
@@ -137,9 +138,10 @@ def _origin_headers(error: BaseException, limit: int) -> dict[str, str]:
     ]
     texts = {DEAD_RAISED_AT: "".join(places), DEAD_TRACEBACK: stack}
     encoded = {name: quote(text, _UNQUOTED, errors="replace") for name, text in texts.items()}
-    if len(encoded[DEAD_TRACEBACK]) > limit:
-        encoded[DEAD_TRACEBACK] = encoded[DEAD_TRACEBACK][-limit:].partition("%0A")[2]
-    return {name: text[:limit].strip() for name, text in encoded.items()}
+    if len(encoded[DEAD_TRACEBACK]) > limit - 2:
+        encoded[DEAD_TRACEBACK] = encoded[DEAD_TRACEBACK][2 - limit :].partition("%0A")[2]
+    # Clients strip the spaces around a header's value, and a traceback starts with its indentation.
+    return {name: re.sub("^ ", "%20", text)[:limit] for name, text in encoded.items()}
 
 
 class DeadLetters:

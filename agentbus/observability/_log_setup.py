@@ -111,7 +111,8 @@ def _add_handler_fields(_logger: WrappedLogger, _method: str, event: EventDict) 
 
 def _add_extra(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Add the values of `logging`'s ``extra=``. A key that the format needs for itself gets the prefix ``extra_``."""
-    for key, value in vars(event["_record"]).items():
+    record: logging.LogRecord = event["_record"]
+    for key, value in record.__dict__.items():
         if key not in _RECORD_ATTRIBUTES:
             event[f"extra_{key}" if key in _RESERVED else str(key)] = value
     return event

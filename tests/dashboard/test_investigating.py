@@ -54,6 +54,7 @@ async def test_letters_are_grouped_by_cause_and_show_their_payload_and_traceback
 
         letter = (await view(page, f"dead-letter?number={price['number']}"))["letter"]
         assert json.loads(letter["payload"]) == {"item": "Öl 3"}
+        assert letter["traceback"].startswith("  File ")
         assert letter["traceback"].endswith('raise ValueError(f"no price for {order.item}")\nValueError')
         letter = (await view(page, f"dead-letter?number={old['number']}"))["letter"]
         assert (letter["payload"], letter["traceback"]) == ("(gone.Type, 2 bytes)", "")
@@ -67,6 +68,14 @@ async def test_letters_are_grouped_by_cause_and_show_their_payload_and_traceback
         assert (await view(page, "dead-letters"))["count"] == 7
         listed = (await view(page, f"dead-letters?group={tax['group']}"))["letters"]
         assert [each["reason"][-1] for each in listed] == ["4", "3", "1"]
+
+        subject = (await node.dead_letters.show(price["number"])).subject
+        await node.transport.store(subject, b"{", message_id="3", headers={"Content-Type": "application/json"})
+        (broken,) = (await view(page, "dead-letters?failure=SchemaMismatch", lambda v: v["count"]))["groups"]
+        assert (await view(page, f"dead-letter?number={broken['number']}"))["letter"]["payload"] == "{"
+        await node.transport.store(subject, b"\x00?", message_id="4")
+        await view(page, "dead-letters?failure=SchemaMismatch", lambda v: v["count"] == 2)
+        assert "2 bytes" in (await view(page, f"dead-letter?number={broken['number'] + 1}"))["letter"]["payload"]
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ import sys
 from argparse import Namespace
 from contextlib import asynccontextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.async_api import async_playwright, expect
@@ -71,7 +72,7 @@ async def check_view(page, name, text):
     if name == "problems":
         await screenshot(page, "phone")
     if folder := os.environ.get("PHONE_SCREENSHOTS"):
-        await page.screenshot(path=f"{folder}/{name or 'other'}.png", full_page=True)
+        await page.screenshot(path=f"{folder}/{Path(urlsplit(page.url).path).name or name}.png", full_page=True)
     await page.set_viewport_size(DESKTOP)
     await page.locator("#theme").click()
 
@@ -97,7 +98,8 @@ def server(tmp_path):
 
 
 @pytest.mark.timeout(600)
-async def test_each_view_and_control(server, tmp_path):
+async def test_each_view_and_control(server, tmp_path, monkeypatch):
+    monkeypatch.setattr("socket.gethostname", lambda: "shop-1.example.org")  # The name appears in a picture.
     options = _approval_options(Namespace(modules=[], descriptors=[], proto=[], identity=None, key="", enrolment=""))
     async with browser_page() as page, Node(server.url, realm="shop", name="dashboard") as node:
         async with Dashboard(node, folder=tmp_path) as dashboard:
@@ -170,6 +172,7 @@ async def read_chart(page):
     await chart.hover(position={"x": (await chart.bounding_box())["width"] - 2, "y": 50})
     await expect(chart).not_to_have_attribute("aria-valuenow", "0")
     await expect(chart.locator("circle")).to_have_count(1)
+    await chart.blur()
 
 
 async def use_controls(page, shop):
@@ -178,7 +181,7 @@ async def use_controls(page, shop):
     await follow(page, "List the letters", "main")
     await check_view(page, "", "Letter 1")
     await follow(page, "Letter 1", "main")
-    await check_view(page, "dead-letter", '"item": "oars"')
+    await check_view(page, "", '"item": "oars"')
     await expect(page.locator("pre").last).to_contain_text("in invoice")
     await follow(page, "Dead letters")
     await expect(page.locator("main")).to_contain_text("List the letters")

@@ -19,8 +19,7 @@ export function deadLetters({ groups, letters, count, through, more }, { failure
     h(
       "li.card",
       { "data-key": group.group },
-      h("div.row", h("h2", cause(group)), buttons(group.count, { failure: text, group: group.group, through }, group.group)),
-      place(group),
+      h("div.row", h("div.cause", h("h2", cause(group)), place(group)), buttons(group.count, { failure: text, group: group.group, through }, group.group)),
       h("p.muted", h("strong", plural(group.count, "letter")), " · first ", time(group.first_s), " · latest ", time(group.last_s), group.durable && ` · durable name ${group.durable}`),
       failure(group.reason),
       !opened && h(

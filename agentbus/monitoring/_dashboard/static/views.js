@@ -47,7 +47,7 @@ function problems({ problems, total, nodes, agents, rate, complete }, parameters
 /** The process of a node. Older nodes do not report all of these values. */
 function processFacts({ host, version, cpu, memory_bytes }) {
   const values = {
-    Host: host, Version: version, CPU: cpu != null && `${(100 * cpu).toFixed(1)} %`, Memory: memory_bytes && `${number(memory_bytes / 2 ** 20)} MiB`,
+    Host: host, CPU: cpu != null && `${(100 * cpu).toFixed(1)} %`, Memory: memory_bytes && `${number(memory_bytes / 2 ** 20)} MiB`, Version: version,
   };
   return h("dl.process", Object.entries(values).map(([name, value]) => h("div", h("dt", name), h("dd", value || "–"))));
 }
