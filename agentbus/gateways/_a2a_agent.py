@@ -7,32 +7,51 @@ polled, and so is a task whose stream broke.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from hashlib import sha256
 from itertools import count
-from typing import cast
+from typing import ClassVar, cast
 from uuid import uuid4
 
-import httpx
+import httpx2
 from a2a import types as a2a
-from a2a.client import Client, ClientCallContext, ClientConfig, create_client
-from a2a.client.errors import A2AClientError
+from a2a.client import Client, ClientCallContext, ClientCallInterceptor, ClientConfig, create_client
+from a2a.client.auth import AuthInterceptor, CredentialService
+from a2a.client.errors import A2AClientError, AgentCardResolutionError
 from a2a.utils.constants import AGENT_CARD_WELL_KNOWN_PATH
-from a2a.utils.errors import A2AError
+from a2a.utils.errors import A2AError, InternalError
+from mcp.client.auth import OAuthFlowError
+from mcp.client.oauth import OAuthError, OAuthUnavailableError
 
 from .._backoff import backoff_s
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..conversations import Ask, Part
-from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
-from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, TurnCancelled, Unauthorized
+from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES, LIMIT
+from ..conversations.sessions._supplied_history import (
+    chat_digest,
+    check_history,
+    pinned_messages,
+    transcript,
+    with_transcript,
+)
+from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, Unauthorized
 from ..messaging._site_placement import site_of
 from ..storage import Bucket
 from ..storage._store_access import get_confirmed
-from ._a2a_task import ENDED, text_of_part
-from ._external import CONNECT_S, cause_of, checked_headers, checked_url
+from ._a2a_remote_task import RemoteTask
+from ._external import (
+    CONNECT_S,
+    LOGIN_S,
+    SameOriginClient,
+    cause_of,
+    checked_auth,
+    checked_headers,
+    checked_url,
+    describe_status,
+)
 
 CONCURRENCY = 1024
 CANCEL_S = 2.0
@@ -40,6 +59,12 @@ AWAY_S = 60.0
 """Seconds for which we ask again for a task whose server does not answer."""
 CONTEXT_S = 30 * 86_400
 """Seconds after the last question of a session for which the server's id of the conversation is stored."""
+CHAT = "agentbus.chat"
+"""The stored metadata key for the digest of the supplied history that the server's conversation continues."""
+TRANSIENT = (A2AClientError, InternalError)
+"""The errors after which a task may still be running. A stopping gateway ends its streams with `InternalError`."""
+OAUTH_ERRORS = (OAuthError, OAuthFlowError)
+FAILURES = (A2AError, httpx2.HTTPError, ValueError, TimeoutError, *OAUTH_ERRORS)
 
 
 def _joined(parts: Sequence[Part]) -> Part:
@@ -54,25 +79,38 @@ class A2aAgent(Agent):
     next `Ask` in that session then continues the same A2A task. If the caller stops waiting or its deadline passes, the
     A2A task is cancelled. An `A2aAgent` starts even if the external agent's server is down.
 
+    If an `Ask` has a `history` that the server's conversation does not continue, a new conversation starts. Its first
+    message contains the newest 256 KiB of that history as text.
+
     Args:
         url: The base URL of the external agent. Its A2A agent card is read from ``/.well-known/agent-card.json`` under
             this URL.
         headers: The HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``.
+        auth: An OAuth provider of the MCP SDK, such as ``mcp.client.oauth.ClientCredentialsAuth``, any other
+            ``httpx2.Auth``, or a ``CredentialService`` of the A2A SDK.
 
     Raises:
         ConfigurationError: An argument is not valid.
     """
 
-    def __init__(self, url: str, *, headers: Mapping[str, str] | None = None) -> None:
+    reads_history: ClassVar[bool] = True
+
+    def __init__(
+        self, url: str, *, headers: Mapping[str, str] | None = None, auth: httpx2.Auth | CredentialService | None = None
+    ) -> None:
         self._url = checked_url(url, "https://example.org/a2a/assistant").removesuffix(AGENT_CARD_WELL_KNOWN_PATH)
         self._headers = checked_headers(headers)
+        self._credentials = auth if isinstance(auth, CredentialService) else None
+        self._auth = None if isinstance(auth, CredentialService) else checked_auth(auth)
         self._client: Client | None = None
         self._bucket: Bucket | None = None
 
     @lifespan
     async def _connect(self, ctx: Context) -> AsyncIterator[None]:
-        timeout, limits = httpx.Timeout(CONNECT_S, read=None), httpx.Limits(max_connections=None)
-        async with httpx.AsyncClient(headers=self._headers, timeout=timeout, limits=limits) as self._http:
+        timeout, limits = httpx2.Timeout(CONNECT_S, read=None), httpx2.Limits(max_connections=None)
+        async with SameOriginClient(
+            self._url, headers=self._headers, auth=self._auth, timeout=timeout, limits=limits
+        ) as self._http:
             yield
 
     @rpc(Ask, Part, concurrency=CONCURRENCY, join=_joined)
@@ -80,30 +118,31 @@ class A2aAgent(Agent):
         """Asks the external agent."""
         if ask.attachments:
             raise Refused(f"agent {ctx.me!r} passes only text to its A2A server. Leave out the attachments")
+        check_history(ask)
+        remembers = bool(ask.session) and not ask.history.temporary
         key = f"{ctx.me}.contexts.{sha256(ask.session.encode()).hexdigest()[:40]}"
-        entry = await get_confirmed(await self._storage(ctx), key) if ask.session else None
-        message = a2a.Message.FromString(entry.value if entry else b"")
-        message.MergeFrom(a2a.Message(message_id=uuid4().hex, role=a2a.Role.ROLE_USER, parts=[a2a.Part(text=ask.text)]))
-        task = _RemoteTask()
+        entry = await get_confirmed(await self._storage(ctx), key) if remembers else None
+        message, task = _message(ask, a2a.Message.FromString(entry.value if entry else b"")), RemoteTask()
+        refused = False
         try:
             async with aclosing(self._events(message, task, ctx)) as events:
                 async for event in events:
                     for part in task.read(event):
                         yield part
-        except (A2AError, httpx.HTTPError, ValueError, TimeoutError) as error:
+        except FAILURES as error:
             self._client = None  # The next question reads the card again, because the server may have moved.
+            refused = bool(message.task_id) and _refuses_task(error)
             raise _converted(error, ctx.me, started=bool(task.id)) from None
         finally:
-            if task.id and not task.settled:
+            if task.id and (not task.settled or (task.needs_input and ask.history.temporary)):
                 await self._cancel(task.id, ctx)
-            if ask.session and (entry or task.context_id):
-                waits = task.state == a2a.TaskState.TASK_STATE_INPUT_REQUIRED
-                kept = a2a.Message(context_id=task.context_id or message.context_id, task_id=task.id if waits else "")
+            if remembers and (task.id or task.settled or refused):  # Otherwise a waiting task still waits.
+                kept = _continuation(ask, message, task)
                 await (await self._storage(ctx)).put(key, kept.SerializeToString(), ttl_s=CONTEXT_S)
         task.raise_failure()
 
     async def _events(
-        self, message: a2a.Message, task: _RemoteTask, ctx: Context
+        self, message: a2a.Message, task: RemoteTask, ctx: Context
     ) -> AsyncGenerator[a2a.StreamResponse, None]:
         client = await self._connected()
         context = ClientCallContext(service_parameters={"traceparent": ctx.trace} if ctx.trace else None)
@@ -114,7 +153,7 @@ class A2aAgent(Agent):
                     yield event
                     if task.settled:
                         return
-        except A2AClientError:
+        except TRANSIENT:
             if not task.id:
                 raise
         if not task.id:
@@ -125,7 +164,7 @@ class A2aAgent(Agent):
             try:
                 async with asyncio.timeout(CONNECT_S):
                     current = await client.get_task(a2a.GetTaskRequest(id=task.id), context=context)
-            except (A2AClientError, TimeoutError):
+            except (*TRANSIENT, TimeoutError):
                 if ctx.now() - answered_at > AWAY_S:
                     raise
                 continue
@@ -138,14 +177,15 @@ class A2aAgent(Agent):
         if self._client is None:
             bindings = ["JSONRPC", "HTTP+JSON"]
             config = ClientConfig(httpx_client=self._http, polling=True, supported_protocol_bindings=bindings)
-            async with asyncio.timeout(CONNECT_S):
-                self._client = await create_client(self._url, config)
+            interceptors: list[ClientCallInterceptor] = (
+                [] if self._credentials is None else [AuthInterceptor(self._credentials)]
+            )
+            async with asyncio.timeout(LOGIN_S if self._auth else CONNECT_S):
+                self._client = await create_client(self._url, config, interceptors)
         return self._client
 
     async def _cancel(self, task_id: str, ctx: Context) -> None:
-        with suppress(
-            A2AError, httpx.HTTPError, ValueError, TimeoutError
-        ):  # The task has ended, or the server is away.
+        with suppress(*FAILURES):  # The task has ended, or the server is away.
             async with asyncio.timeout(CANCEL_S):
                 await (await self._connected()).cancel_task(a2a.CancelTaskRequest(id=task_id))
 
@@ -157,86 +197,58 @@ class A2aAgent(Agent):
         return self._bucket
 
 
+def _message(ask: Ask, stored: a2a.Message) -> a2a.Message:
+    """Build the message for the server. It continues the stored conversation unless a supplied history differs."""
+    lines = [f"user: {each.text}" for each in pinned_messages(ask)[:1]]
+    if ask.HasField("history") and dict(stored.metadata).get(CHAT) != chat_digest(ask).hex():
+        stored, lines = a2a.Message(), [*lines, *transcript(ask, LIMIT)]
+    return a2a.Message(
+        message_id=uuid4().hex,
+        context_id=stored.context_id,
+        task_id=stored.task_id,
+        role=a2a.Role.ROLE_USER,
+        parts=[a2a.Part(text=with_transcript(ask.text, lines))],
+    )
+
+
+def _continuation(ask: Ask, sent: a2a.Message, task: RemoteTask) -> a2a.Message:
+    """Return what the next question of the session needs, in the form in which it is stored."""
+    kept = a2a.Message(context_id=task.context_id or sent.context_id, task_id=task.id if task.needs_input else "")
+    if ask.HasField("history") and (task.needs_input or task.state == a2a.TaskState.TASK_STATE_COMPLETED):
+        kept.metadata[CHAT] = chat_digest(ask, task.answer).hex()
+    return kept
+
+
+def _response_of(error: Exception) -> httpx2.Response | None:
+    return error.__cause__.response if isinstance(error.__cause__, httpx2.HTTPStatusError) else None
+
+
+def _refuses_task(error: Exception) -> bool:
+    """Return whether the server has refused the message itself, for example because its task has expired."""
+    if isinstance(error, AgentCardResolutionError):
+        return False
+    if (response := _response_of(error)) is not None:
+        return response.status_code in (400, 404, 409, 410, 422)
+    return isinstance(error, A2AError) and not isinstance(error, TRANSIENT)
+
+
 def _converted(error: Exception, agent: str, *, started: bool) -> AgentBusError:
     """Return the agentbus error that shows the caller whether a retry can help."""
-    cause, server = error.__cause__, f"the A2A server of agent {agent!r}"
-    status = cause.response.status_code if isinstance(cause, httpx.HTTPStatusError) else 0
+    server, response = f"the A2A server of agent {agent!r}", _response_of(error)
+    status = 0 if response is None else response.status_code
+    cause = cause_of(error) if response is None else describe_status(response, response.text)
     if status in (401, 403):
-        return Unauthorized(f"{server} answered with status {status}. Check headers=")
+        return Unauthorized(f"{server} answered with {cause}")
     if started:
-        return DeadlineExceeded(f"{server} has lost the task, which may be partly done ({cause_of(error)})")
+        return DeadlineExceeded(f"{server} has lost the task, which may be partly done: {cause}")
+    if isinstance(error, OAUTH_ERRORS) and not isinstance(error, OAuthUnavailableError):
+        return Unauthorized(f"no token for {server} was issued ({cause}). Check auth=")
+    if status in (502, 504) and response is not None and response.request.method == "POST":
+        return DeadlineExceeded(f"{server} may have received the message, but its proxy answered with {cause}")
     if (
-        isinstance(cause, httpx.ConnectError | httpx.ConnectTimeout)
-        or isinstance(error, TimeoutError)
-        or status in (429, 502, 503)
+        isinstance(error.__cause__, httpx2.ConnectError | httpx2.ConnectTimeout)
+        or isinstance(error, TimeoutError | OAuthUnavailableError)
+        or status in (429, 502, 503, 504)
     ):
-        return NoResponders(f"{server} is not available ({cause_of(error)}). Try again later, or check url=")
-    return HandlerFailed(f"{server} did not take the message ({cause_of(error)})", error_type="A2AError")
-
-
-class _RemoteTask:
-    """Converts the events of one task to parts. A snapshot of the task repeats text, which is not passed on twice."""
-
-    def __init__(self) -> None:
-        self.id = self.context_id = ""
-        self._status = a2a.TaskStatus()
-        self._texts: dict[str, list[str]] = {}  # by the id of the artifact
-
-    @property
-    def state(self) -> a2a.TaskState:
-        return self._status.state
-
-    @property
-    def settled(self) -> bool:
-        """Whether the task will not continue by itself."""
-        return self.state in ENDED or self.state == a2a.TaskState.TASK_STATE_INPUT_REQUIRED
-
-    def read(self, event: a2a.StreamResponse) -> Iterator[Part]:
-        if event.HasField("message"):
-            self.context_id = event.message.context_id or self.context_id
-            self._status = a2a.TaskStatus(state=a2a.TaskState.TASK_STATE_COMPLETED)
-            yield Part(text=_text_of_parts(event.message.parts))
-        elif event.HasField("task"):
-            self.id, self.context_id = event.task.id, event.task.context_id
-            for artifact in event.task.artifacts:
-                yield from self._read_artifact(artifact, append=False)
-            yield from self._read_status(event.task.status)
-        elif event.HasField("status_update"):
-            self.id, self.context_id = event.status_update.task_id, event.status_update.context_id
-            yield from self._read_status(event.status_update.status)
-        elif event.HasField("artifact_update"):
-            self.id, self.context_id = event.artifact_update.task_id, event.artifact_update.context_id
-            yield from self._read_artifact(event.artifact_update.artifact, append=event.artifact_update.append)
-
-    def raise_failure(self) -> None:
-        text = _text_of_parts(self._status.message.parts) or "the A2A server gave no reason"
-        if self.state == a2a.TaskState.TASK_STATE_FAILED:
-            raise HandlerFailed(text, error_type="TaskFailed")
-        if self.state == a2a.TaskState.TASK_STATE_REJECTED:
-            raise Refused(text)
-        if self.state == a2a.TaskState.TASK_STATE_CANCELED:
-            raise TurnCancelled("the task was cancelled at the A2A server")
-
-    def _read_artifact(self, artifact: a2a.Artifact, *, append: bool) -> Iterator[Part]:
-        separator = "\n" if self._texts and artifact.artifact_id not in self._texts else ""
-        before, text = self._texts.setdefault(artifact.artifact_id, []), _text_of_parts(artifact.parts)
-        new = text if append else text.removeprefix("".join(before))
-        if not append:
-            before.clear()
-        before.append(text)
-        if new:
-            yield Part(text=separator + new)
-
-    def _read_status(self, status: a2a.TaskStatus) -> Iterator[Part]:
-        changed, self._status = status.state != self.state, status
-        text = _text_of_parts(status.message.parts)
-        if status.state == a2a.TaskState.TASK_STATE_AUTH_REQUIRED and changed:
-            yield Part(waits_for="authorization")
-        elif status.state == a2a.TaskState.TASK_STATE_INPUT_REQUIRED and text:
-            yield Part(text=f"\n{text}" if self._texts else text)
-        elif status.state == a2a.TaskState.TASK_STATE_COMPLETED and text and not self._texts:
-            yield Part(text=text)
-
-
-def _text_of_parts(parts: Iterable[a2a.Part]) -> str:
-    return "".join(map(text_of_part, parts))
+        return NoResponders(f"{server} is not available: {cause}. Try again later, or check url=")
+    return HandlerFailed(f"{server} did not take the message: {cause}", error_type="A2AError")

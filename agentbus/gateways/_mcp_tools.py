@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
 from hashlib import sha256
+from pathlib import Path
 from typing import Any, cast
 
 import httpx2
@@ -32,13 +33,14 @@ from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorator_validation import check_approval
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
-from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, OfferedTool, ToolResult
+from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, ToolOffer, ToolResult, encode
 from ..conversations.tools._decorator import last_result, matches, replies_to
 from ..conversations.tools._function_tool import ToolTimeout, within
 from ..conversations.tools._result_formatting import FailureText
 from ..conversations.tools._tool_call_approval import ApprovalRule, desk_for, wait_for
 from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, said
-from ._external import CONNECT_S, cause_of, checked_headers, checked_url
+from ._external import CONNECT_S, LOGIN_S, cause_of, checked_auth, checked_headers, checked_url
+from ._mcp_results import McpHttpClient, text_of_result
 
 START_S = 60.0
 """Seconds that a server has to start. A command may have to download its program first."""
@@ -50,7 +52,7 @@ MAX_PAGES = 100
 
 
 class McpTools(Agent):
-    """Offers the tools of an external MCP server, which other agents find with ``ctx.tools(NAME)``.
+    """Offers the tools of an external MCP server, which other agents select with ``ctx.tools(agent=NAME)``.
 
     This agent starts even if the server is down, but offers no tools until it has connected. It reconnects
     automatically. If the agent started the server from `command`, it restarts a server that has exited or hangs. If
@@ -62,6 +64,10 @@ class McpTools(Agent):
             either `command` or `url`.
         headers: The HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``. Use this argument only
             with `url`.
+        auth: An OAuth provider of the MCP SDK, such as ``mcp.client.oauth.ClientCredentialsAuth``, or any other
+            ``httpx2.Auth``. Use this argument only with `url`.
+        cwd: The working directory of the server that `command` starts. A relative path of the program or in its
+            arguments starts from this directory.
         env: The environment variables for the server that `command` starts. The server inherits only a few variables
             from this process, such as ``PATH`` and ``HOME``.
         allow: The names of the tools to offer. By default, all tools are offered.
@@ -80,15 +86,19 @@ class McpTools(Agent):
         *,
         command: Sequence[str | os.PathLike[str]] | None = None,
         headers: Mapping[str, str] | None = None,
+        auth: httpx2.Auth | None = None,
+        cwd: str | os.PathLike[str] | None = None,
         env: Mapping[str, str] | None = None,
         allow: Collection[str] | None = None,
         approvals: Mapping[str, str] | None = None,
         timeout_s: float = 60.0,
     ) -> None:
-        if (url is None) == (command is None) or (headers and command) or (env and url):
-            raise ConfigurationError("McpTools takes either url= with headers=, or command= with env=")
-        self._server = checked_url(url, "https://example.org/mcp") if command is None else _program(command, env)
-        self._headers = checked_headers(headers)
+        if (url is None) == (command is None) or ((headers or auth) and command) or ((env or cwd) and url):
+            raise ConfigurationError(
+                "McpTools takes either url= with headers= and auth=, or command= with env= and cwd="
+            )
+        self._server = checked_url(url, "https://example.org/mcp") if command is None else _program(command, env, cwd)
+        self._headers, self._auth = checked_headers(headers), checked_auth(auth)
         if isinstance(allow, str):
             raise ConfigurationError(f"allow= takes a list of names. Write allow=[{allow!r}]")
         self._allow = None if allow is None else set(allow)
@@ -129,12 +139,7 @@ class McpTools(Agent):
             await self._check(REFRESH_S)
         return FoundTools(
             tools=[
-                OfferedTool(
-                    name=name,
-                    description=tool.description or tool.title or tool.name,
-                    schema=json.dumps(tool.input_schema),
-                    timeout_s=LONGEST_S if self._rule(name, tool) else self._timeout_s,
-                )
+                encode(_offer(name, tool), LONGEST_S if self._rule(name, tool) else self._timeout_s)
                 for name, tool in self._tools.items()
                 if matches(asked.text, f"{ctx.me} {tool.name} {tool.description or ''}")
             ]
@@ -158,7 +163,7 @@ class McpTools(Agent):
 
     async def _result(self, call: CallTool, ctx: Context) -> str:
         if (tool := self._tools.get(call.name)) is None:
-            return FailureText(f"{call.name} was not called, because its MCP server is down: {self._problem}")
+            return FailureText(f"{call.name} was not called, because its MCP server cannot be used: {self._problem}")
         try:
             arguments = _arguments(call.arguments)
             if rule := self._rule(call.name, tool):
@@ -167,7 +172,7 @@ class McpTools(Agent):
             return FailureText(f"{call.name} was not called: {said(error)}")
         self._calls += 1
         try:
-            return _text_of_result(
+            return text_of_result(
                 await within(self._timeout_s, partial(self._send, tool.name, arguments, ctx), ctx, call.name)
             )
         except ToolTimeout:
@@ -186,7 +191,7 @@ class McpTools(Agent):
                 return await self._client.call_tool(tool, arguments, meta=meta)
         await self._check(self._timeout_s)
         if self._client is None:
-            raise ConnectionError(f"the MCP server is down: {self._problem}")
+            raise ConnectionError(f"the MCP server cannot be used: {self._problem}")
         return await self._client.call_tool(tool, arguments, meta=meta)
 
     # -- the connection ------------------------------------------------------------------------------------------------
@@ -205,7 +210,7 @@ class McpTools(Agent):
             if self._stopping:
                 return
             if not failures or not self._problem:
-                ctx.log.warning("the MCP server does not answer; connecting again", error=problem)
+                ctx.log.warning("the MCP server cannot be used; connecting again", error=problem)
             was_connected, self._problem = not self._problem, problem
             failures = 1 if was_connected else failures + 1
             if not was_connected:
@@ -217,12 +222,11 @@ class McpTools(Agent):
     async def _use_connection(self, ctx: Context) -> str:
         """Connect, and list the tools whenever they are wanted. Return why the connection has ended."""
         problem = ""
+        start_s = START_S if isinstance(self._server, StdioServerParameters) else CONNECT_S
         try:
             async with AsyncExitStack() as stack:
                 try:
-                    async with asyncio.timeout(
-                        START_S if isinstance(self._server, StdioServerParameters) else CONNECT_S
-                    ) as self._limit:
+                    async with asyncio.timeout(LOGIN_S if self._auth else start_s) as self._limit:
                         client = await self._open(stack)
                     while not self._stopping:
                         # A server may handle one request at a time, so a running call can delay the list.
@@ -244,7 +248,8 @@ class McpTools(Agent):
         server: Any = self._server
         if isinstance(server, str):
             timeout = httpx2.Timeout(CONNECT_S, read=None)
-            http = await stack.enter_async_context(httpx2.AsyncClient(headers=self._headers, timeout=timeout))
+            http = McpHttpClient(server, headers=self._headers, auth=self._auth, timeout=timeout)
+            await stack.enter_async_context(http)
             server = streamable_http_client(server, http_client=http, keep_open_on_network_error=True)
         return await stack.enter_async_context(Client(server, cache=None, validate_tool_results=False))
 
@@ -266,13 +271,26 @@ class McpTools(Agent):
         self._checked.clear()
 
 
-def _program(command: Sequence[str | os.PathLike[str]], env: Mapping[str, str] | None) -> StdioServerParameters:
+def _program(
+    command: Sequence[str | os.PathLike[str]], env: Mapping[str, str] | None, cwd: str | os.PathLike[str] | None
+) -> StdioServerParameters:
     if isinstance(command, str) or not command:
         raise ConfigurationError('command= takes the program and its arguments as a list, such as ["uvx", "server"]')
     program, *arguments = map(str, command)
+    folder = None if cwd is None else Path(cwd).absolute()
+    if folder is not None and not folder.is_dir():
+        raise ConfigurationError(f"cwd={str(cwd)!r} is not a directory. Create it, or correct the path")
+    if folder is not None and os.sep in program:
+        program = str(folder / program)
     if shutil.which(program, path=(env or {}).get("PATH")) is None:
         raise ConfigurationError(f"the program {program!r} was not found. Install it, or give its full path")
-    return StdioServerParameters(command=program, args=arguments, env=dict(env or {}))
+    return StdioServerParameters(command=program, args=arguments, env=dict(env or {}), cwd=folder)
+
+
+def _offer(name: str, tool: mcp_types.Tool) -> ToolOffer:
+    hints = tool.annotations.model_dump(by_alias=True, exclude_none=True) if tool.annotations else {}
+    hints |= {"title": tool.title} if tool.title else {}
+    return ToolOffer(name, tool.description or tool.title or tool.name, tool.input_schema, hints, tool.output_schema)
 
 
 def _rules(approvals: object) -> dict[str, ApprovalRule]:
@@ -312,23 +330,3 @@ def model_names(names: Sequence[str]) -> list[str]:
         else f"{short[:55]}_{sha256(name.encode()).hexdigest()[:8]}"
         for name, short in zip(names, plain, strict=True)
     ]
-
-
-def _text_of_result(result: mcp_types.CallToolResult) -> str:
-    text = "\n".join(map(_text_of_block, result.content))
-    if not text and result.structured_content is not None:
-        text = json.dumps(result.structured_content, ensure_ascii=False)
-    return FailureText(text or "The tool failed.") if result.is_error else text or "Done."
-
-
-def _text_of_block(block: mcp_types.ContentBlock) -> str:
-    match block:
-        case (
-            mcp_types.TextContent(text=text)
-            | mcp_types.EmbeddedResource(resource=mcp_types.TextResourceContents(text=text))
-        ):
-            return text
-        case mcp_types.ResourceLink():
-            return f"[resource: {block.uri}]"
-        case _:
-            return f"[{block.type} left out]"

@@ -7,6 +7,7 @@ import os
 import signal
 
 from mcp.server.mcpserver import Context, MCPServer
+from mcp_types import CallToolResult, ImageContent, TextContent, ToolAnnotations
 
 LONG_NAME = "x" * 100
 
@@ -50,6 +51,12 @@ def weather_server(started=None, cancelled=None):
         """Blocks the whole server."""
         while True:
             signal.pause()
+
+    @server.tool(annotations=ToolAnnotations(read_only_hint=True))
+    async def storms() -> CallToolResult:
+        """Lists the storms."""
+        blocks = [TextContent(text="Found 1 storm."), ImageContent(data="AAAA", mime_type="image/png")]
+        return CallToolResult(content=blocks, structured_content={"names": ["Ylva"]})
 
     return server
 

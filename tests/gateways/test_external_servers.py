@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 from a2a import types as a2a
@@ -22,6 +23,7 @@ from agentbus import Agent, Context, Node, on_start
 from agentbus._web import WebServer
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.tools import CallTool, FindTools, FoundTools, ToolResult, find
+from agentbus.conversations.tools._codec import decode
 from agentbus.errors import AgentStopped, ConfigurationError, DeadlineExceeded, SchemaMismatch
 from agentbus.gateways import A2aAgent, McpTools
 from agentbus.gateways._mcp_tools import model_names
@@ -76,11 +78,21 @@ async def test_mcp_tools_are_found_and_called_with_headers(url):
         assert [tool.name[:14] for tool in tools][:3] == ["forecast", "weather_today", "x" * 14]
         for tool in tools[:3]:
             assert await tool.call('{"city": "Oslo"}', caller.ctx) == "rain in Oslo"
-        assert await call(node, "key") == ToolResult(text="k")
+        assert await call(node, "key") == ToolResult(text="k", structured='{"result": "k"}')
         assert (await call(node, "fail")).failed
         assert (await call(node, "forecast")).failed
         for arguments in ("[]", "{", "[" * 10_000):
             assert (await node.request(CallTool(name="forecast", arguments=arguments), ToolResult)).failed
+
+
+async def test_mcp_tools_pass_on_structured_content_and_annotations_and_note_what_is_left_out():
+    async with weather() as server, Node("memory://", agents={"weather": McpTools(f"{server.url}/mcp")}) as node:
+        result = await call(node, "storms")
+        assert result.text == 'Found 1 storm.\n[image left out: image/png]\n{"names": ["Ylva"]}'
+        assert json.loads(result.structured) == {"names": ["Ylva"]}
+        offers = {offer.name: offer for offer, _ in decode(await node.request(FindTools(), FoundTools, to="weather"))}
+        assert offers["storms"].annotations == {"readOnlyHint": True}
+        assert offers["forecast"].output_schema["required"] == ["result"]
 
 
 def test_names_for_models_are_valid_and_distinct():
@@ -136,7 +148,8 @@ async def test_tools_come_back_with_their_server(url):
 
 @pytest.mark.slow
 async def test_a_command_that_is_killed_or_hangs_is_started_again_and_no_process_remains(url):
-    tools = McpTools(command=[sys.executable, foreign_mcp_server.__file__], timeout_s=2)
+    program = Path(foreign_mcp_server.__file__)
+    tools = McpTools(command=[sys.executable, program.name], cwd=program.parent, timeout_s=2)
 
     async def pid():
         while (result := await call(node, "pid")).failed:
@@ -162,6 +175,9 @@ async def test_a_command_that_is_killed_or_hangs_is_started_again_and_no_process
         ({"url": "localhost:8000"}, "not an HTTP address"),
         ({"command": "npx server"}, "as a list"),
         ({"command": ["no-such-program"]}, "was not found"),
+        ({"command": [sys.executable], "cwd": "no-such-folder"}, "not a directory"),
+        ({"url": "http://127.0.0.1", "cwd": "."}, "either url="),
+        ({"url": "http://127.0.0.1", "auth": "key"}, "Pass an httpx2.Auth"),
         ({"url": "http://127.0.0.1", "allow": "forecast"}, "list of names"),
         ({"url": "http://127.0.0.1", "approvals": ["forecast"]}, "approval of each tool"),
         ({"url": "http://127.0.0.1", "timeout_s": 0}, "timeout_s"),

@@ -14,12 +14,14 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
+from itertools import accumulate
+from math import inf
 
 from ..._validation import shown
 from ...agents._agent_description import BehaviorDescription
 from ...agents._handler_context import Context
 from ...errors import SchemaMismatch
-from .._chat_types import Image, Said
+from .._chat_types import Image, Said, bytes_of
 from .._handled_request import handled
 from .._wire_messages import Ask, Attachment
 from ._image_attachments import media_type_of
@@ -52,14 +54,20 @@ def adapted(ask: Ask, behavior: BehaviorDescription) -> Ask:
         return ask
     plain = Ask()
     plain.CopyFrom(ask)
-    lines = [f"system: {text}" for text in ask.system_messages]
-    lines += (f"{each.role}: {each.text}{' [image left out]' * len(each.images)}" for each in ask.history.messages)
-    plain.text = with_transcript(ask.text, lines)
+    plain.text = with_transcript(ask.text, [*(f"system: {text}" for text in ask.system_messages), *transcript(ask)])
     plain.ClearField("system_messages")
     if ask.HasField("history"):
         plain.history.CopyFrom(Ask.History(temporary=True))
         plain.session = f"{ask.session[:160]}-{secrets.token_hex(16)}"
     return plain
+
+
+def transcript(ask: Ask, limit: float = inf) -> list[str]:
+    """Return the history as lines of text. A note replaces the oldest messages if all would exceed `limit` bytes."""
+    lines = [f"{each.role}: {each.text}{' [image left out]' * len(each.images)}" for each in ask.history.messages]
+    fitting = sum(size <= limit for size in accumulate(map(bytes_of, reversed(lines))))
+    dropped = len(lines) - fitting
+    return [f"[{dropped} earlier messages left out]", *lines[dropped:]] if dropped else lines
 
 
 def with_transcript(question: str, lines: Sequence[str]) -> str:
