@@ -33,7 +33,7 @@ from ._chat_types import (
 )
 from ._durable_steps import TurnHistory
 from ._history_repair import repaired, unanswered, unread, withholding
-from .models._context_overflow_errors import overflow_of
+from .models._context_overflow_errors import overflow_in
 from .sessions import Session, SessionFull
 from .sessions._history_trimming import oldest
 from .sessions._image_attachments import without_images
@@ -147,7 +147,7 @@ class ContextFitter:
 
     def _learns(self, error: ModelRefused) -> bool:
         """Return whether the error is an overflow, and if so, make the next request smaller."""
-        overflow = overflow_of(str(error))
+        overflow = overflow_in(error)
         if overflow is None:
             return False
         if overflow.asked:
@@ -177,16 +177,21 @@ class ContextFitter:
             return self._draft
         too_long = [position for position in unanswered(self._draft) if size_of(self._draft[position]) > room // 2]
         self._draft = withholding(self._draft, too_long)
-        view = _with_shorter_results(self._draft, room)
-        if request_size(view) <= room or self._session.overflow == "refuse":
-            return view
-        view = _with_shorter_answer(view, room)
-        gone = _dispensable(view, room)
+        view, gone = shortened(self._draft, room, drop=self._session.overflow != "refuse")
         rest = [each for position, each in enumerate(view) if position not in gone]
         if not gone or request_size(rest) > room:
             return rest  # there is no room for a summary, so the stored history waits for the next turn
         self._draft = await self._session.without(self._draft, gone, room - request_size(rest))
         return _with_shorter_answer(_with_shorter_results(self._draft, room), room)
+
+
+def shortened(said: Sequence[Said], room: int, *, drop: bool = True) -> tuple[list[Said], frozenset[int]]:
+    """Fit a history into `room` bytes. Return the messages with truncated texts, and the positions to leave out."""
+    view = _with_shorter_results(said, room)
+    if request_size(view) <= room or not drop:
+        return view, frozenset()
+    view = _with_shorter_answer(view, room)
+    return view, _dispensable(view, room)
 
 
 def _last_question(said: Sequence[Said]) -> int:
@@ -248,7 +253,7 @@ async def summary(model: Provider, said: Sequence[Said], window: ContextWindow) 
             text = await _text(model, request, min(LONGEST, room // 8))
         except ModelRefused as error:
             room = min(room, request_size(request)) // 2
-            if room < SMALLEST or not overflow_of(str(error)):
+            if room < SMALLEST or not overflow_in(error):
                 raise
         else:
             del left[: len(portion)]

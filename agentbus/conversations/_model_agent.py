@@ -182,6 +182,7 @@ class Model(models.Model, HostedModel):
             except ValueError as error:
                 fault = str(error)
             text, images = f"Your answer is invalid: {fault}\nAnswer again, with the corrected JSON only.", []
+            settings = _unforced({**self.settings, **(settings or {})})
         name = getattr(output, "__name__", output)
         raise AnswerInvalid(f"the model wrote no valid {name} in {ATTEMPTS} attempts. The last error was: {fault}")
 
@@ -193,7 +194,9 @@ class Model(models.Model, HostedModel):
         plain = Options(settings=self.settings, timeout_s=self.timeout_s)
         chosen = replace(plain, settings={**self.settings, **check_settings(settings)}, schema=schema)
         answering, summarizing = (self._provider(session, options, window) for options in (chosen, plain))
-        return ToolLoop(TurnModels(answering, summarizing, window, kept=self.to is not None), session)
+        free = replace(chosen, settings=_unforced(chosen.settings))
+        after_tools = None if free == chosen else self._provider(session, free, window)
+        return ToolLoop(TurnModels(answering, summarizing, window, self.to is not None, after_tools), session)
 
     def _provider(self, session: Session, options: Options, window: ContextWindow) -> Provider:
         ctx = session.ctx
@@ -243,6 +246,16 @@ class _Windows(dict[Model, ContextWindow]):
 
     def __init__(self, _bus: object) -> None:
         super().__init__()
+
+
+def _unforced(settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the settings with a `tool_choice` that lets the model answer."""
+    choice: Any = settings.get("tool_choice")
+    if choice in (None, "auto", "none"):
+        return settings
+    if hasattr(choice, "get") and "allowed_tools" in choice:
+        return {**settings, "tool_choice": {**choice, "allowed_tools": {**choice["allowed_tools"], "mode": "auto"}}}
+    return {**settings, "tool_choice": "auto"}
 
 
 async def _whole(

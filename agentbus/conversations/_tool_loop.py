@@ -55,12 +55,14 @@ class TurnModels:
         summarizing: The same model without those options.
         window: The model's context window.
         kept: Whether another node stores the answers for a process that continues a durable turn.
+        after_tools: Replaces `answering` once tools have run, because a forced tool call must not be repeated.
     """
 
     answering: Provider
     summarizing: Provider
     window: ContextWindow = field(default_factory=ContextWindow)
     kept: bool = False
+    after_tools: Provider | None = None
 
 
 @dataclass(slots=True)
@@ -176,7 +178,8 @@ class ToolLoop:
     ) -> AsyncGenerator[Part, None]:
         """Streams the model's next message, and stores it."""
         self._answering, models, session = current, self._models, self._session
-        model = ContextFitter(models.answering, session, memory, models.window)
+        provider = (self._rounds and models.after_tools) or models.answering
+        model = ContextFitter(provider, session, memory, models.window)
         room = session.room(memory.coming)
         answer = answered(
             self._ctx, model, instructions, box.offers, kept=models.kept, room=room, too_long=self._too_long(room)

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ..wire.v1.conversations_pb2 import Ask, Attachment, Part
 from ..wire.v1.tools_pb2 import CallTool
 
-__all__ = ["Ask", "Attachment", "CallTool", "Part"]
+__all__ = ["Ask", "Attachment", "CallTool", "Part", "answer_of"]
+
+
+def answer_of(parts: Sequence[Part]) -> str:
+    """Return the whole answer for a caller that does not stream: the final output if there is one, or all text."""
+    outputs = [part.output for part in parts if part.HasField("output")]
+    return outputs[-1] if outputs else "".join(part.text for part in parts)

@@ -4,6 +4,7 @@ from contextlib import asynccontextmanager
 
 import agents
 import pydantic_ai
+import pytest
 from langchain.agents import create_agent
 from langchain_openai import ChatOpenAI
 from openai import AsyncOpenAI
@@ -15,6 +16,7 @@ from agentbus.conversations import Ask, Hosted, Part, langchain_tools
 agents.set_tracing_disabled(True)
 
 FRAMEWORKS = ("pydantic-ai", "openai-agents", "langgraph")
+every_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
 INSTRUCTIONS = "Answer in one short sentence."
 
 
@@ -39,9 +41,9 @@ def model_of(framework, client, name="any", **settings):
     )
 
 
-def agent_of(framework, client, own=(), output=None, settings=None):
+def agent_of(framework, client, own=(), output=None, settings=None, name="any"):
     settings = settings or {}
-    model = model_of(framework, client, **settings)
+    model = model_of(framework, client, name, **settings)
     if framework == "pydantic-ai":
         return pydantic_ai.Agent(
             model, system_prompt=INSTRUCTIONS, tools=own, output_type=output or str, model_settings=settings
@@ -60,12 +62,16 @@ def agent_of(framework, client, own=(), output=None, settings=None):
 
 
 @asynccontextmanager
-async def hosting(framework, url, node, *, own=(), output=None, tools=(), kind=Hosted, settings=None, **options):
+async def hosting(
+    framework, url, node, *, own=(), output=None, tools=(), kind=Hosted, settings=None, model="any", **options
+):
     """Adds the agent ``support`` to the node."""
     async with client_of(url) as client:
         if framework == "langgraph" and tools:
             own, tools = [*own, *await langchain_tools(*tools, node=node)], ()
-        await node.add(kind(agent_of(framework, client, own, output, settings), name="support", tools=tools, **options))
+        await node.add(
+            kind(agent_of(framework, client, own, output, settings, model), name="support", tools=tools, **options)
+        )
         yield
 
 

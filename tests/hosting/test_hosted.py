@@ -16,7 +16,6 @@ import pydantic_ai
 import pytest
 from langgraph.channels import DeltaChannel
 from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.types import interrupt
 from pydantic import BaseModel
 
 from agentbus import Agent, Node, rpc
@@ -44,9 +43,7 @@ from tests.conversations.test_acts import tree
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
-from .frameworks import FRAMEWORKS, INSTRUCTIONS, agent_of, client_of, hosting, model_of, parts_of, say
-
-every_framework = pytest.mark.parametrize("framework", FRAMEWORKS)
+from .frameworks import FRAMEWORKS, INSTRUCTIONS, agent_of, client_of, every_framework, hosting, model_of, parts_of, say
 
 
 class Shop(Agent):
@@ -122,7 +119,8 @@ class World:
         return hosting(framework, self.server.url, node or self.node, **options)
 
     async def stored(self, name="anna"):
-        return await read_session(self.node.transport, self.node.subjects.realm, "support", name)
+        said = await read_session(self.node.transport, self.node.subjects.realm, "support", name)
+        return [each for each in said if each.role != "system"]
 
 
 @asynccontextmanager
@@ -181,16 +179,6 @@ async def test_the_oldest_whole_turns_are_dropped_and_the_instructions_stay(worl
     messages = world.server.requests[-1]["messages"]
     assert messages[0]["content"] == INSTRUCTIONS
     assert messages[1]["content"] != 'order {"cents": 0}'
-
-
-@every_framework
-async def test_a_history_that_exceeds_the_context_is_shortened(framework):
-    async with a_world(context=60) as world, world.hosting(framework):
-        answers = [await say(world.node, "word " * 20) for _ in range(4)]
-        assert answers == ["2 messages", "4 messages", "4 messages", "4 messages"]
-        with pytest.raises(AgentBusError, match="ModelRefused"):
-            await say(world.node, "word " * 100)
-        assert await say(world.node, "hi") == "6 messages"
 
 
 @every_framework
@@ -333,7 +321,7 @@ async def test_an_unreadable_history_is_reported_and_kept(world, framework):
         @rpc(Ask, Part)
         async def age(self, ask, ctx):
             async with session(ctx, "anna") as opened:
-                records = [json.loads(each.native) | {"message": {"old": 1}} for each in opened.said]
+                records = [json.loads(each.native) | {"message": {"old": 1}} for each in opened.said[:2]]
                 await opened.replace([replace(opened.said[0], native=json.dumps(each)) for each in records])
             return Part()
 
@@ -464,7 +452,8 @@ async def test_an_answer_that_reaches_longest_is_reported(framework):
                 await say(node, "hi")
         await node.remove("support")
         async with hosting(framework, server.url, node, settings={"max_tokens": 2}):
-            assert await say(node, "hi") == "One two"  # the framework's own limit keeps its own behavior
+            with pytest.raises(AgentBusError, match="reached its limit of tokens"):
+                await say(node, "hi")
 
 
 @every_framework
@@ -557,12 +546,6 @@ async def test_a_synchronous_node_is_charged_and_cut_off(world, client):
     assert len(world.server.requests) == 2
 
 
-async def test_an_interrupt_is_reported(world):
-    await world.node.add(Hosted(graph_of(lambda state: interrupt("sure?")), name="support"))
-    with pytest.raises(AgentBusError, match=r"Use @tool\(approval"):
-        await say(world.node, "hi")
-
-
 async def test_bad_arguments_are_refused_with_a_remedy(world, client):
     class Empty(TypedDict):
         count: int
@@ -572,8 +555,7 @@ async def test_bad_arguments_are_refused_with_a_remedy(world, client):
         (object(), {}, "no known framework"),
         (StateGraph(MessagesState), {}, "compile"),
         (graph_of(lambda state: state, Empty), {}, "has no `messages`"),
-        (agent, {"durable": True}, "not with the OpenAI Agents SDK"),
-        (graph, {"durable": True}, "not with LangGraph"),
+        (agent, {"durable": True}, "not work with the OpenAI Agents SDK"),
         (graph, {"tools": ["shop"]}, "langchain_tools"),
         (agent, {"tools": "shop"}, "not a list"),
         (agent, {"deps": {}}, "not a function"),

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import asyncio
 import re
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import asdict
 from functools import cache, partial
 from importlib import import_module
 from inspect import isawaitable
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, get_args
 
 from ..._subjects import check_name
 from ..._validation import shown
@@ -26,13 +26,14 @@ from .._chat_types import Said, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
 from .._model_agent import check_budget
 from .._remote_errors import own_errors
-from .._wire_messages import Ask, Part
+from .._wire_messages import Ask, Part, answer_of
 from ..budgets import Budget, Price
-from ..sessions import SessionFull, session
-from ..sessions._open_and_list import LIMIT
+from ..sessions import Overflow, SessionFull
+from ..sessions._open_and_list import LIMIT, session_for
 from ..tools import Toolbox, toolbox
 from ..tools._codec import FindTools
-from ..tools._remote_tools import ToolQuery, find_from_node
+from ..tools._remote_tools import AgentTool, ToolQuery, find_from_node, parse_query
+from ..tools._toolbox import named
 from ._calls import TurnCosts
 from ._history import NativeHistory
 from ._turn import Adapter, HostedTurn, streamed
@@ -49,12 +50,18 @@ FRAMEWORKS = {
 }
 """The extra for each base class, by package and name, so that recognizing an agent imports nothing."""
 
+OPTIONS = {
+    "openai-agents": ("keep_handoffs",),
+    "langgraph": ("to_input", "to_answer", "stream_nodes", "own_checkpointer", "approve_interrupts"),
+}
+"""The arguments of `Hosted` that belong to one framework."""
+
 SEARCH_AGAIN_S = 5.0
 """Seconds after which the end of a turn repeats the search for tools."""
 
 
 def _joined(parts: Sequence[Part]) -> Part:
-    return Part(text="".join(part.text for part in parts), tokens=sum(part.tokens for part in parts))
+    return Part(text=answer_of(parts), tokens=sum(part.tokens for part in parts))
 
 
 class Hosted(Agent):
@@ -66,8 +73,8 @@ class Hosted(Agent):
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
         name: The name on the bus. The default is the agent's own name in kebab case, or ``hosted`` if it has none.
-        tools: Search terms for other agents' tools, as for `Context.tools`. For a LangGraph graph, use
-            `langchain_tools` instead.
+        tools: Search terms for other agents' tools, as for `Context.tools`. ``"agent:git"`` selects exactly the tools
+            of the agent ``git``. For a LangGraph graph, use `langchain_tools` instead.
         deps: A function or coroutine function that is called as ``deps(ask, ctx)`` for each request. Its result is
             passed to the framework as the dependencies, the context or the configuration, depending on the framework.
         budget: The budget that each model call is charged to. If a call could cost more than the budget has left, the
@@ -76,12 +83,24 @@ class Hosted(Agent):
             requires a price.
         longest: The maximum number of tokens in one answer from the model. If the budget counts tokens or cents, the
             default is 16,384.
-        durable: Whether another process continues a turn if this process dies. Only Pydantic AI agents support this
-            option.
+        durable: Whether another process continues a turn if this process dies. The OpenAI Agents SDK does not support
+            this option.
+        approval: The name of the approval that a call needs if the framework pauses for it. Without `approval`, such a
+            pause is an error. The node must host an `Approvals` agent.
+        overflow: What happens when the history exceeds the session's limit or the model's context: ``"drop_oldest"``,
+            ``"summarize"`` or ``"refuse"``, as for `session`.
+        keep_handoffs: For the OpenAI Agents SDK, whether a turn starts with the agent that ended the previous turn.
+        to_input: For a graph, a function that makes the graph's input from the `Ask`.
+        to_answer: For a graph, a function that makes the answer from the graph's final state. A graph without
+            ``messages`` needs both functions. They may be coroutine functions.
+        stream_nodes: For a graph, the names of the nodes whose text is streamed. The default is all nodes.
+        own_checkpointer: For a graph, whether its state stays in the checkpointer that it was compiled with.
+        approve_interrupts: For a graph, whether every interrupt goes to the approvers instead of the caller.
 
     Attributes:
         session_limit: The maximum size of a session's history, in bytes. When the history exceeds this size, the oldest
             turns are dropped. To change the limit, override this attribute in a subclass.
+        store_limit: The maximum size in bytes of the store that a graph gets if it has none.
         streams: Whether text is sent while the model writes it. If false, only the final output is sent.
         run_options: Further keyword arguments for the framework's run method, such as ``{"max_turns": 30}``.
 
@@ -90,8 +109,9 @@ class Hosted(Agent):
     """
 
     description: ClassVar[str] = "A language-model agent."
-    reads_history: ClassVar[bool] = False
+    reads_history: ClassVar[bool] = True
     session_limit: ClassVar[int] = LIMIT
+    store_limit: ClassVar[int] = 16 << 20
     streams: ClassVar[bool] = True
     run_options: ClassVar[Mapping[str, Any]] = {}
 
@@ -106,20 +126,41 @@ class Hosted(Agent):
         price: Price | None = None,
         longest: int | None = None,
         durable: bool = False,
+        approval: str | None = None,
+        overflow: Overflow = "drop_oldest",
+        keep_handoffs: bool = False,
+        to_input: Callable[[Ask], Any] | None = None,
+        to_answer: Callable[[Any], Any] | None = None,
+        stream_nodes: Iterable[str] | None = None,
+        own_checkpointer: bool = False,
+        approve_interrupts: bool = False,
     ) -> None:
-        self._adapter = _adapter(agent)
+        options = {
+            "keep_handoffs": keep_handoffs,
+            "to_input": to_input,
+            "to_answer": to_answer,
+            "stream_nodes": stream_nodes,
+            "own_checkpointer": own_checkpointer,
+            "approve_interrupts": approve_interrupts,
+        }
+        self._adapter = _adapter(agent, {key: value for key, value in options.items() if value not in (None, False)})
+        if overflow not in get_args(Overflow):
+            raise DefinitionError(f"Hosted: overflow={shown(overflow)} is invalid. Use one of {get_args(Overflow)}")
+        if approve_interrupts and approval is None:
+            raise DefinitionError('Hosted: approve_interrupts=True needs approvers. Add approval="NAME"')
+        self._approval = "" if approval is None else check_name(approval, "approval")
+        self._overflow: Overflow = overflow
+        self._caps: dict[str, int] = {}
         self._searches = _searches(tools)
         if self._searches and self._adapter.framework == "LangGraph":
             raise DefinitionError(
                 "Hosted: the tools of a LangGraph graph are fixed when it is built. Leave out tools=, and build the "
-                f"graph with `await langchain_tools({self._searches[0]!r})`"
+                f"graph with `await langchain_tools({next(iter(tools), '')!r})`"
             )
         if deps is not None and not callable(deps):
             raise DefinitionError(f"Hosted: deps={shown(deps)} is not a function. Write deps=lambda ask, ctx: ...")
         if durable and not self._adapter.durable:
-            raise DefinitionError(
-                f"Hosted: durable=True works with Pydantic AI, but not with {self._adapter.framework}. Leave it out"
-            )
+            raise DefinitionError(f"Hosted: durable=True does not work with {self._adapter.framework}. Leave it out")
         if durable:
             object.__setattr__(self, "__class__", _durable(type(self)))  # behaviors belong to classes
         if longest is not None and (type(longest) is not int or longest < 0):
@@ -148,30 +189,36 @@ class Hosted(Agent):
                 f"the question has {bytes_of(ask.text)} bytes, and a session holds {self.session_limit}. Ask a shorter "
                 "question, or raise Hosted.session_limit"
             )
-        async with session(ctx, ask.session, limit=self.session_limit, overflow="drop_oldest") as opened:
-            history = NativeHistory(opened, self._adapter.framework, self.session_limit)
-            costs = TurnCosts(self.budget, self.price, self.longest)
+        sent: list[str] = []
+        async with session_for(ctx, ask, limit=self.session_limit, overflow=self._overflow) as opened:
+            history = NativeHistory(opened, self._adapter.framework, self.session_limit, self._adapter._format)
+            costs = TurnCosts(self.budget, self.price, self.longest, self._caps)
             turn = HostedTurn(opened, history, costs, await self._toolbox(ctx))
             if turn.durable:  # a resumed turn needs the tools that its recorded answers call
-                offers = await ctx.step("find tools", lambda: [asdict(each) for each in turn.tools])
+                offers = await ctx.step("find tools", lambda: [_definition(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
             turn.streams, turn.options = self.streams, self.run_options
+            turn._ask, turn._approval, turn._store_limit = ask, self._approval, self.store_limit
             deps = self._deps(ask, ctx) if self._deps else None
-            turn.text, turn.deps = ask.text, await deps if isawaitable(deps) else deps
+            turn.deps = await deps if isawaitable(deps) else deps
             with own_errors():
                 images = await opened.attachments.add(list(ask.attachments))
             try:
                 turn.images = (await opened.attachments.loaded([Said("user", "", images=images)]))[0].images
                 await history.load_images(turn.images)
+                turn.text = history.question(ask.text)
                 async with aclosing(streamed(partial(turn._run, self._adapter))) as parts:
                     async for part in parts:
+                        sent.append(part.text)
                         yield part
+                opened.answer = "".join(sent)
             finally:
                 await turn._close()
                 unused = set(images).difference(*(each.images for each in opened.said))
                 if unused and not await goes_on(ctx):
                     await opened.attachments.remove(unused)
-        yield Part(tokens=costs.tokens)
+        differs = turn.durable or turn._output != "".join(sent)  # an earlier process may have sent text too
+        yield Part(tokens=costs.tokens, output=turn._output if differs else None)
         # The peers do not show that an agent has missed a search, or that it was replaced on its node.
         if self._searches and asyncio.get_running_loop().time() >= self._searched_s + SEARCH_AGAIN_S:
             with suppress(AgentBusError):
@@ -183,8 +230,12 @@ class Hosted(Agent):
             peers = frozenset(peer.id for peer in ctx.peers.alive() if full_name(FindTools) in peer.answers)
             if again or not peers or peers != self._found[0] or not self._found[1].offers:
                 self._searched_s = asyncio.get_running_loop().time()
-                self._found = peers, await toolbox(ctx, map(ToolQuery, self._searches))
+                self._found = peers, await toolbox(ctx, self._searches)
         return self._found[1]
+
+
+def _definition(tool: ToolDefinition) -> dict[str, Any]:
+    return {"name": tool.name, "description": tool.description, "schema": dict(tool.schema)}
 
 
 @cache
@@ -205,31 +256,42 @@ async def langchain_tools(*searches: str, node: Node | None = None) -> list[Base
     """Return the tools of other agents as LangChain tools, for a graph that `Hosted` will run.
 
     Args:
-        searches: Search terms, as for `Context.tools`. If you pass no search terms, all tools are returned.
+        searches: Search terms, as for `Context.tools`, or ``"agent:NAME"`` for the tools of one agent. If you pass no
+        search terms, all tools are returned.
         node: The node that searches. By default, a temporary node connects to the default broker.
 
     Raises:
         NoResponders: A search has found no tool. The agents that offer the tools must be running.
         ConfigurationError: The ``langgraph`` extra is not installed.
     """
-    module, texts = _module("langgraph"), _searches(searches) or ("",)
+    module = _module("langgraph")
     if node is None:
         async with Node() as temporary:
-            return await langchain_tools(*texts, node=temporary)
-    tools: dict[str, BaseTool] = {}
-    for text in texts:
-        if not (found := await find_from_node(node, text)):
+            return await langchain_tools(*searches, node=temporary)
+    tools: list[AgentTool] = []
+    for text, query in zip(searches or ("",), _searches(searches or ("",)), strict=True):
+        if not (found := await find_from_node(node, query.text, agent=query.agent)):
             raise NoResponders(f"no agent has a tool that matches {text!r}. Start that agent before building the graph")
-        tools |= {each.name: module.as_langchain_tool(each) for each in found}
-    return list(tools.values())
+        tools += found
+    return [module.as_langchain_tool(name, tool) for name, tool in named(tools).items()]
 
 
-def _adapter(agent: object) -> Adapter:
+def _adapter(agent: object, options: Mapping[str, Any]) -> Adapter:
+    def check(extra: str) -> None:
+        for name in options.keys() - set(OPTIONS.get(extra, ())):
+            owner = "the OpenAI Agents SDK" if name in OPTIONS["openai-agents"] else "LangGraph"
+            raise DefinitionError(f"Hosted: {name}= works only with {owner}. Leave it out")
+
     if isinstance(agent, Adapter):
+        check("")
         return agent
+    if "pydantic_ai" in sys.modules:  # its agents are also charged when they run in the tools of another framework
+        with suppress(ConfigurationError):
+            _module("pydantic-ai")
     for base in type(agent).__mro__:
         if extra := FRAMEWORKS.get((base.__module__.partition(".")[0], base.__name__)):
-            return _module(extra).ADAPTER(agent)
+            check(extra)
+            return _module(extra).ADAPTER(agent, **options)
     raise DefinitionError(
         f"Hosted: an object of type {type(agent).__name__} belongs to no known framework. Pass a pydantic_ai.Agent, an "
         "agents.Agent, a LangGraph graph after .compile(), or an agentbus.conversations.hosting.Adapter"
@@ -245,11 +307,11 @@ def _module(extra: str) -> ModuleType:
         ) from error
 
 
-def _searches(given: Any) -> tuple[str, ...]:
+def _searches(given: Any) -> tuple[ToolQuery, ...]:
     texts: tuple[Any, ...] = (None,) if isinstance(given, str) or not hasattr(given, "__iter__") else tuple(given)
     if not all(isinstance(each, str) for each in texts):
         raise DefinitionError(f'tools={shown(given)} is not a list of search terms. Write tools=["shop"]')
-    return texts
+    return tuple(map(parse_query, texts))
 
 
 def _own_name(agent: object) -> str:

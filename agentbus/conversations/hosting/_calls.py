@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Self
 
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, AnswerCutOff, ModelFailed, ModelRefused, ModelUnavailable, said
+from ...errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed, said
 from ...messaging._serialization import clip
 from ...runtime._model_and_tool_metrics import model_call, tool_call
 from .._budgeted_calls import UsageMeter
@@ -16,17 +16,27 @@ from .._call_recording import act
 from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage
 from .._wire_messages import Part
 from ..budgets import Budget, Price, reserve
-from ..models._server_dialects import LONGEST
+from ..models._context_overflow_errors import NEGOTIABLE, causes, failure_type, status_of
+from ..models._server_dialects import LONGEST, Dialect, DialectNegotiation
+from ..models._stream_assembly import ABORTED, CUT_OFF, FILTERED, ending_error, usage_of
 from ..tools._result_formatting import SECRET, cut, has_secrets
+
+ENDINGS = {"LengthFinishReasonError": AnswerCutOff, "ContentFilterFinishReasonError": AnswerFiltered}
+"""The errors by which OpenAI's client reports incomplete structured output."""
 
 
 @dataclass(slots=True)
 class TurnCosts:
-    """How the model calls of one turn are charged, and what became of them."""
+    """How the model calls of one turn are charged, and what became of them.
+
+    Attributes:
+        caps: The greatest length limit that the server of each model accepts. The turns of an agent share it.
+    """
 
     budget: Budget | None
     price: Price | None
     longest: int
+    caps: dict[str, int] = field(default_factory=dict[str, int])
     tokens: int = 0
     failures: list[BaseException] = field(default_factory=list[BaseException])
 
@@ -34,9 +44,9 @@ class TurnCosts:
         """Return the agentbus error for a framework's error if a model call has raised it."""
         if isinstance(error, AgentBusError) or not any(each in self.failures for each in causes(error)):
             return None
-        status = getattr(error, "status_code", None)
-        refused = isinstance(status, int) and 400 <= status < 500 and status not in (408, 429)
-        return (ModelRefused if refused else ModelUnavailable)(f"{type(error).__name__}: {clip(said(error), 2000)}")
+        text = f"{type(error).__name__}: {clip(said(error), 2000)}"
+        kind = ENDINGS.get(type(error).__name__) or failure_type(status_of(error), getattr(error, "code", None), text)
+        return kind(text)
 
 
 class FrameworkCall:
@@ -66,6 +76,8 @@ class ModelCall(FrameworkCall):
     def __init__(self, ctx: Context, session: str, costs: TurnCosts, name: str, size: int, longest: int) -> None:
         self._name = name
         self._own_limit = longest
+        self._caps = costs.caps
+        self._negotiation: DialectNegotiation | None = None
         self.longest = min(filter(None, (longest, costs.longest)), default=0)
         self._most = Usage(size, self.longest or LONGEST)
         self._meter = UsageMeter(self._most, Scale())
@@ -100,15 +112,46 @@ class ModelCall(FrameworkCall):
         if usage is not None and 0 < self.longest <= usage.answered and self.longest != self._own_limit:
             raise cut_off(self.longest)
 
+    def _billed(self, usage: dict[str, Any]) -> None:
+        """Report a server's usage, in which the tokens of reasoning may be counted separately."""
+        if counted := usage_of(usage):
+            self.used(counted.asked, counted.answered)
+
+    def _incomplete(self, finish: object, text: str) -> ModelFailed | None:
+        """Return the error for a finish reason. An unknown reason passes, because frameworks reach many providers."""
+        reason = str(finish).lower()
+        reason = reason[: (reason * 2).find(reason, 1)]  # LangChain concatenates a reason that a server repeats
+        if reason in CUT_OFF and self.longest != self._own_limit:
+            return cut_off(self.longest)
+        return ending_error(reason, len(text)) if reason in CUT_OFF | FILTERED | ABORTED else None
+
+    def _lowers_limit(self, error: Exception) -> bool:
+        """Return whether to repeat the request, because the server may have refused the limit that agentbus added."""
+        if self._negotiation is None or status_of(error) not in NEGOTIABLE:
+            return False
+        body = str(next((body for each in causes(error) if (body := getattr(each, "body", None))), error))
+        while self._negotiation.refused(body, body):
+            attempt = self._negotiation.attempt
+            if (longest := attempt.longest or self._own_limit) != self.longest:
+                self.longest = longest
+                return True
+        return False
+
     @asynccontextmanager
     async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None, None]:
         meter = self._meter
         with act(ctx, "asks its model") as facts:
             async with reserve(ctx, costs.budget, most=self._most, price=costs.price, session=session) as spending:
                 self.longest = self._most.answered if spending.metered else self.longest
+                if self.longest != self._own_limit:
+                    known = Dialect(cap=self._caps.get(self._name, 0), usage=False, proven=True)
+                    self._negotiation = DialectNegotiation(known, self.longest, frozenset(), schema=False)
+                    self.longest = self._negotiation.attempt.longest
                 try:
                     with model_call(ctx, self._name, costs.price) as measured:
                         yield
+                        if self._negotiation is not None:
+                            self._caps[self._name] = self._negotiation.attempt.cap
                         if meter.usage is not None:
                             measured.used(meter.usage.asked, meter.usage.answered)
                 except BaseException as error:
@@ -160,11 +203,3 @@ class ToolCall(FrameworkCall):
 def cut_off(longest: int) -> AnswerCutOff:
     """Return the error for an answer that has reached its limit."""
     return AnswerCutOff(f"the answer was cut off at {longest} tokens. Raise longest=, or ask for less")
-
-
-def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an error and up to 15 errors that led to it."""
-    for _ in range(16):
-        if error is not None:
-            yield error
-            error = error.__cause__ or error.__context__

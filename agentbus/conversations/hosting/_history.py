@@ -2,23 +2,30 @@
 
 Each message is one `Said`. Its ordinary fields are a view for ``agentbus session show`` and mark where turns start. Its
 `native` field has the framework's own JSON. Images are replaced with references to the session's attachments, so that
-they do not count against the session's limit.
+they do not count against the session's limit. Two more records may follow the messages: the framework's state, and the
+progress of a run, such as a pause.
 """
 
 from __future__ import annotations
 
 import json
 from base64 import b64encode, urlsafe_b64encode
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any, Generic, TypeVar, cast
 
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Image, Said, cut
-from ..sessions import Session
+from .._history_repair import repaired
+from ..sessions import Session, SessionFull
 from ..sessions._codec import encode
 from ..sessions._history_trimming import oldest, valid
+from ..sessions._supplied_history import with_transcript
 
+M = TypeVar("M")
+
+PROGRESS = "(the progress of the run)"
 VIEW_BYTES = 4096
 """Maximum bytes of a message's text that are stored a second time for display."""
 
@@ -37,30 +44,78 @@ class StoredMessage:
     view: Said
 
 
+@dataclass(frozen=True)
+class MessageFormat(Generic[M]):
+    """Converts the messages of one framework.
+
+    Attributes:
+        view: Returns a message as a `Said`.
+        plain: Makes a message from the text and images of the user or the assistant.
+        dump: Returns a message as JSON values.
+        with_text: Returns a tool result or an answer with a shorter text.
+    """
+
+    view: Callable[[M], Said]
+    plain: Callable[[Said], M]
+    dump: Callable[[M], Any]
+    with_text: Callable[[M, str], M]
+
+    def stored(self, messages: Sequence[M]) -> list[StoredMessage]:
+        return [StoredMessage(self.dump(each), self.view(each)) for each in messages]
+
+
 class NativeHistory:
     """The history of one hosted turn.
 
     Attributes:
         images: The images that messages may contain, with their data.
+        pinned: The exchange that carries the client's system messages. It precedes the history in each turn.
+        progress: JSON values that are stored with the history, and tell the next turn where a run has stopped.
+        outgrown: The questions of the turns that no longer fit into the model's context.
     """
 
-    def __init__(self, session: Session, framework: str, limit: int) -> None:
-        self._session = session
-        self._framework = framework
-        self._limit = limit
-        self._said: Sequence[Said] = session.said
+    def __init__(self, session: Session, framework: str, limit: int, form: MessageFormat[Any] | None = None) -> None:
+        self.session = session
+        self.limit = limit
         self.images: list[Image] = []
+        self.pinned = [each for each in session.said if each.pinned]
+        self.progress: dict[str, Any] = {}
+        self.outgrown: Counter[str] = Counter()
+        self._framework = framework
+        self._format = form
+        self._original = session.said
+        self._said: Sequence[Said] = [each for each in session.said if not each.pinned]
 
     async def load_images(self, new: Sequence[Image]) -> None:
         """Load the images of the earlier turns, and add those of the question."""
-        loaded = await self._session.attachments.loaded(self._said)
+        loaded = await self.session.attachments.loaded(self._said)
         self.images = [*(image for each in loaded for image in each.images), *new]
+        if self.session.supplied:
+            self._said = repaired([*loaded, Said("user", "")])[:-1]
+
+    def question(self, text: str) -> str:
+        """Return the question. It includes the client's messages if the adapter cannot convert them."""
+        plain = [*self.pinned, *(self._said if self.session.supplied else ())]
+        return text if self._format else with_transcript(text, [f"{each.role}: {each.text}" for each in plain])
 
     def read(self) -> tuple[list[Any], Any]:
         """Return the messages and the state. Raises `ValueError` if another framework has stored them."""
-        records = [self._record(each) for each in self._said]
+        form, supplied = self._format, self.session.supplied
+        plain = (
+            [form.dump(form.plain(each)) for each in (*self.pinned, *(self._said if supplied else ()))] if form else []
+        )
+        records = [] if supplied else [self._record(each) for each in self._said]
         state = next((each["state"] for each in records if "state" in each), None)
-        return [each["message"] for each in records if "message" in each], state
+        self.progress = next((each["progress"] for each in records if "progress" in each), dict[str, Any]())
+        return [*plain, *(each["message"] for each in records if "message" in each)], state
+
+    def with_pins(self, views: Sequence[Said]) -> list[Said]:
+        """Mark the views of the pinned messages."""
+        found = list(views)
+        first = next((position for position, each in enumerate(found) if each.role != "system"), 0)
+        if found[first : first + len(self.pinned)] == self.pinned:
+            found[first : first + len(self.pinned)] = self.pinned
+        return found
 
     def shorten(self) -> bool:
         """Leave out the older half of the turns, and return whether there were any. This stores nothing."""
@@ -70,24 +125,76 @@ class NativeHistory:
             self._said = [each for at, each in enumerate(self._said) if at >= first or each.role == "system"]
         return bool(starts)
 
-    async def store(self, messages: Sequence[StoredMessage], state: Any) -> None:
-        """Replace the history. Unchanged messages keep their identity, so that the session only appends."""
-        turn, old = self._session.ctx.message_id, self._session.said
-        if isinstance(self._session.ctx, TurnContext) and any(each.native_turn == turn for each in old):
-            return  # an earlier process of this durable turn has stored it
-        known = {each.native: each for each in old}
-        unplaced = list(self.images)
-        said = [self._stored(each.view, unplaced, message=each.value) for each in messages]
+    def is_stored(self) -> bool:
+        """Return whether an earlier process of this durable turn has stored the history."""
+        ctx = self.session.ctx
+        return isinstance(ctx, TurnContext) and any(each.native_turn == ctx.message_id for each in self.session.said)
+
+    async def store(self, messages: Sequence[StoredMessage], state: Any = None, *, strict: bool = False) -> None:
+        """Replace the history. Unchanged messages keep their identity, so that the session only appends.
+
+        Raises:
+            SessionFull: Turns would have to be dropped from a session that refuses this. With `strict`, the latest turn
+                and the state must fit too.
+        """
+        views = self.with_pins([each.view for each in messages])
+        unplaced, known = list(self.images), {each.native: each for each in self.session.said}
+        pairs = zip(views, messages, strict=True)
+        said = [self._stored(view, unplaced, message=each.value) for view, each in pairs if not view.pinned]
         if state is not None:
             said.append(self._stored(Said("system", "(the state of the agent)"), unplaced, state=state))
-        said = [known.get(each.native, each) for each in said]
-        said[-1:] = [replace(each, native_turn=turn) for each in said[-1:]]
-        sizes = [len(encode([each])) for each in said]
-        if sum(sizes) > self._limit:
-            last = max((position for position, each in enumerate(said) if each.role == "user"), default=0)
-            gone = oldest(said, sizes, self._limit // 2)
-            said = [each for position, each in enumerate(said) if position >= last or position not in gone]
-        await self._session.replace(said)
+        said = await self._within_limit(
+            [*self.pinned, *(known.get(each.native, each) for each in said), *self._progress()]
+        )
+        if strict and (size := len(encode(said))) > self.limit:
+            raise self._full(size, "and nothing more can be dropped. Keep less data in the state")
+        said[-1:] = [replace(each, native_turn=self.session.ctx.message_id) for each in said[-1:]]
+        await self.session.replace(said)
+
+    async def store_progress(self) -> None:
+        """Store `progress`, and leave the messages as they are."""
+        rest = (each for each in self.session.said if (each.role, each.text) != ("system", PROGRESS))
+        await self.session.replace([*rest, *self._progress()])
+
+    async def restore(self) -> None:
+        """Undo what this turn has stored."""
+        await self.session.settle()
+        if self.session.said is not self._original:
+            await self.session.replace(() if self.session.supplied else self._original)
+
+    def _progress(self) -> list[Said]:
+        return [self._stored(Said("system", PROGRESS), [], progress=self.progress)] if self.progress else []
+
+    async def _within_limit(self, said: list[Said]) -> list[Said]:
+        """Drop or summarize the turns that the model's context or the session cannot hold."""
+        starts = [position for position, each in enumerate(said) if each.role == "user" and not each.pinned]
+        left, end = self.outgrown.copy(), 0
+        for start, following in zip(starts, starts[1:], strict=False):  # noqa: RUF007
+            if left[said[start].text] < 1:
+                break
+            left[said[start].text], end = left[said[start].text] - 1, following
+        gone = {position for position, each in enumerate(said[:end]) if each.role != "system" and not each.pinned}
+        sizes = [0 if position in gone else len(encode([each])) for position, each in enumerate(said)]
+        if sum(sizes) > self.limit:
+            if self.session.overflow == "refuse":
+                raise self._full(sum(sizes), "and it has overflow='refuse'. Use another session")
+            gone |= {position for position in oldest(said, sizes, self.limit // 2) if position < max(starts, default=0)}
+        if not gone:
+            return said
+        room = self.limit - sum(size for position, size in enumerate(sizes) if position not in gone)
+        return [self._native(each) for each in await self.session.without(said, gone, room // 3)]
+
+    def _native(self, said: Said) -> Said:
+        """Convert a message of a summary."""
+        if said.native or said.pinned or self._format is None:
+            return said
+        return self._stored(said, [], message=self._format.dump(self._format.plain(said)))
+
+    def _full(self, size: int, why: str) -> SessionFull:
+        return SessionFull(
+            f"session {self.session.name!r}: {size} bytes are more than its limit of {self.limit}, {why}, or raise "
+            "Hosted.session_limit"
+        )
 
     def _stored(self, view: Said, unplaced: list[Image], **record: Any) -> Said:
         native, images = json.dumps({"framework": self._framework, **record}, ensure_ascii=False), list[Image]()

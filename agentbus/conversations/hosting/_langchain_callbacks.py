@@ -1,27 +1,37 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false
-"""Charges and records the model calls and tool calls of a LangGraph graph.
+"""Charges, fits and records the model calls and tool calls of a LangGraph graph.
 
-LangChain ignores the errors of asynchronous callbacks in synchronous code. A synchronous callback therefore charges the
-calls that the asynchronous callbacks have not seen.
+LangChain ignores the errors of asynchronous callbacks in synchronous code, and does not keep handlers in order. So
+whichever handler runs first starts the reservation of a call, and an asynchronous handler waits for it.
+
+A callback cannot change a request. The two methods through which a chat model generates are therefore wrapped, so that
+a history can be shortened. The wrappers do nothing for calls that do not belong to a hosted turn.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
-from typing import Any
+from functools import partial, wraps
+from typing import Any, cast
 from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
-from langchain_core.outputs import LLMResult
+from langchain_core.language_models import BaseChatModel
+from langchain_core.messages import BaseMessage
+from langchain_core.outputs import ChatResult, LLMResult
 from langchain_core.runnables import ensure_config
 from langchain_core.tools import BaseTool
 
-from ...errors import ConfigurationError
+from ...errors import AnswerCutOff, ConfigurationError, ModelFailed
 from .._chat_types import bytes_of
+from ..sessions._history_trimming import NO_RESULT
+from ..tools._result_formatting import cut
 from ..tools._tool_spec import ToolSpec, marked
 from ._calls import ModelCall, ToolCall, cut_off
+from ._langchain_messages import FORMAT, filled
+from ._request_fitting import RequestFitter
 from ._turn import HostedTurn
 
 REMOTE = "agentbus_tool"
@@ -29,30 +39,69 @@ REMOTE = "agentbus_tool"
 
 
 class CallTracker(BaseCallbackHandler):
-    """Charges and records calls, in whichever thread LangChain makes them."""
+    """Charges and records calls, in whichever thread LangChain makes them.
+
+    Attributes:
+        ran: The name, the arguments and the result of each tool call that a model has requested, by its id.
+        cut: The text and the error of each answer that has reached a length limit. Such an answer may be only a note
+            for the graph itself, so it fails the turn only if it becomes the final output.
+    """
 
     raise_error = run_inline = True
 
     def __init__(self, turn: HostedTurn, tools: Mapping[str, BaseTool]) -> None:
         self.turn = turn
-        self.reserving: dict[UUID, Future[None]] = {}
+        self.ran: dict[str, list[Any]] = {}
+        self.cut: list[tuple[str, ModelFailed]] = []
+        self.unawaited: set[UUID] = set()
         self._tools = tools
         self._models: dict[UUID, ModelCall] = {}
+        self._reserving: dict[UUID, Future[None]] = {}
         self._running: dict[UUID, tuple[Any, ToolCall]] = {}
+        self._call_ids: dict[UUID, str] = {}
 
     def handlers(self) -> list[BaseCallbackHandler]:
-        """Return the callback handlers of the turn, in the order in which they must run."""
-        return [_StartReservation(self), self, _AwaitReservation(self)]
+        """Return the callback handlers of the turn."""
+        return [self, _AwaitCompletionModel(self), _AwaitChatModel(self)]
 
     def begin(self, prompts: list[Any], run_id: UUID, details: Mapping[str, Any]) -> Future[None]:
-        messages = [each for prompt in prompts for each in ([prompt] if isinstance(prompt, str) else prompt)]
-        texts = [(getattr(m, "content", m), getattr(m, "tool_calls", ""), " " * 8) for m in messages]
-        parameters: Mapping[str, Any] = details.get("invocation_params") or {}
-        metadata: Mapping[str, Any] = details.get("metadata") or {}
-        request = f"{texts}{parameters.get('tools', '')}{parameters.get('response_format', '')}"
-        longest, name = metadata.get("ls_max_tokens"), metadata.get("ls_model_name", "")
-        call = self._models[run_id] = self.turn.model_call(request, longest, name)
-        return self.turn.begin(run_id, call)
+        """Start the reservation of a model call, unless another handler has done so."""
+        if run_id not in self._reserving:
+            messages = [each for prompt in prompts for each in ([prompt] if isinstance(prompt, str) else prompt)]
+            texts = [(getattr(m, "content", m), getattr(m, "tool_calls", ""), " " * 8) for m in messages]
+            metadata: Mapping[str, Any] = details.get("metadata") or {}
+            request = f"{texts}{_fixed(details.get('invocation_params') or {})}"
+            longest, name = metadata.get("ls_max_tokens"), metadata.get("ls_model_name", "")
+            call = self._models[run_id] = self.turn.model_call(request, longest, name)
+            self._reserving[run_id] = self.turn.begin(run_id, call)
+            self.unawaited.add(run_id)
+        return self._reserving[run_id]
+
+    async def reserved(self, prompts: list[Any], run_id: UUID, details: Mapping[str, Any]) -> None:
+        """Wait for the reservation of an asynchronous call in the node's event loop."""
+        if self.turn._in_loop():
+            await asyncio.wrap_future(self.begin(prompts, run_id, details))
+            self.unawaited.discard(run_id)
+
+    def check_reserved(self, run_id: UUID) -> None:
+        """Raise if a synchronous call blocks the event loop, which has to check the budget."""
+        if run_id in self.unawaited and (self.turn._costs.budget is not None or self.turn.ctx.budget):
+            raise ConfigurationError(
+                "an async node calls model.invoke(), which blocks the event loop, so no budget can be checked. Write "
+                "`await model.ainvoke(...)`"
+            )
+
+    def fitter(
+        self, model: BaseChatModel, run_id: UUID, messages: Sequence[BaseMessage], options: Mapping[str, Any]
+    ) -> RequestFitter[BaseMessage]:
+        """Return the object that shortens the request of a call."""
+        call = self._models[run_id]
+        call._negotiation = None  # the request has no limit of agentbus that could be lowered
+        self.turn._fitting.ask = partial(self._ask, model)
+        return RequestFitter(self.turn._fitting, FORMAT, call, list(map(filled, messages)), bytes_of(_fixed(options)))
+
+    async def _ask(self, model: BaseChatModel, text: str) -> str:
+        return str((await model.ainvoke(text, {"callbacks": self.handlers(), "tags": ["nostream"]})).text)
 
     def is_running(self, tool: ToolSpec) -> bool:
         """Return whether the graph calls this method as a tool, so that its result goes straight to the model."""
@@ -61,52 +110,58 @@ class CallTracker(BaseCallbackHandler):
         return any(marked(getattr(own, field, None)) is tool for field in ("func", "coroutine"))
 
     def on_chat_model_start(self, serialized: Any, messages: Any, *, run_id: UUID, **kwargs: Any) -> None:
-        if run_id in self._models:
-            return
+        reserving = self.begin(messages, run_id, kwargs)
         if not self.turn._in_loop():
-            self.begin(messages, run_id, kwargs).result()
-        elif self.turn._costs.budget is None and not self.turn.ctx.budget:
-            self.begin(messages, run_id, kwargs)
-        else:
-            raise ConfigurationError(
-                "an async node calls model.invoke(), which blocks the event loop, so no budget can be checked. Write "
-                "`await model.ainvoke(...)`"
-            )
+            reserving.result()
+            self.unawaited.discard(run_id)
 
     def on_llm_start(self, serialized: Any, prompts: Any, *, run_id: UUID, **kwargs: Any) -> None:
         self.on_chat_model_start(serialized, prompts, run_id=run_id, **kwargs)
 
     def on_llm_new_token(self, token: Any, *, run_id: UUID, **kwargs: Any) -> None:
         self.turn._check_running()  # stops a model call in a thread, which no cancellation reaches
+        self.check_reserved(run_id)
         call, message = self._models[run_id], getattr(kwargs.get("chunk"), "message", None)
         unseen = [each.get("args") or "" for each in getattr(message, "tool_call_chunks", ())]
         unseen.append(getattr(message, "additional_kwargs", {}).get("reasoning_content") or "")
         if size := bytes_of(f"{token or ''}{''.join(unseen)}"):
             call.count(size)
-        if 0 < call.longest < call.chunks:  # a callback cannot change the request
+        if 0 < call.longest < call.chunks:  # each provider has its own name for a limit, so none is sent
             raise cut_off(call.longest)
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **kwargs: Any) -> None:
-        call = self._models[run_id]
-        for generation in response.generations[0][:1]:
-            message = getattr(generation, "message", None)
-            if usage := getattr(message, "usage_metadata", None):
-                call.used(usage["input_tokens"], usage["output_tokens"])
-            elif not call.chunks:
-                call.count(bytes_of(f"{generation.text}{getattr(message, 'tool_calls', '')}"))
+        call, generation = self._models[run_id], next(iter(response.generations[0]), None)
+        message, text = getattr(generation, "message", None), getattr(generation, "text", "")
+        if usage := getattr(message, "usage_metadata", None):
+            call._billed({**usage, "reasoning_tokens": usage.get("output_token_details", {}).get("reasoning")})
+        elif not call.chunks:
+            call.count(bytes_of(f"{text}{getattr(message, 'tool_calls', '')}"))
         self.turn.end(run_id)
+        self.check_reserved(run_id)
+        facts: Mapping[str, Any] = getattr(message, "response_metadata", None) or {}
+        reasons = [facts.get(key) for key in ("finish_reason", "stop_reason", "stopReason", "done_reason")]
+        reasons.append(cast("Any", facts.get("incomplete_details") or {}).get("reason"))
+        if error := next(filter(None, (call._incomplete(each, text) for each in reasons if each)), None):
+            has_calls = getattr(message, "tool_calls", None) or getattr(message, "invalid_tool_calls", None)
+            if has_calls or not isinstance(error, AnswerCutOff):
+                raise error
+            self.cut.append((text, error))
 
     def on_llm_error(self, error: BaseException, *, run_id: UUID, **kwargs: Any) -> None:
         self.turn.end(run_id, error)
 
     def on_tool_start(self, serialized: dict[str, Any], input_str: str, *, run_id: UUID, **kwargs: Any) -> None:
         name, own = serialized["name"], self._tools.get(serialized["name"])
+        if call_id := kwargs.get("tool_call_id"):
+            self._call_ids[run_id], self.ran[call_id] = call_id, [name, kwargs.get("inputs") or {}, NO_RESULT]
         if (kwargs.get("metadata") or {}).get(REMOTE) != name:
             call = self.turn.tool_call(name, input_str, None if own is None else own.args)
             self._running[run_id] = own, call
             self.turn.begin(run_id, call)
 
     def on_tool_end(self, output: Any, *, run_id: UUID, **kwargs: Any) -> None:
+        if run_id in self._call_ids:
+            self.ran[self._call_ids[run_id]][2] = cut(str(getattr(output, "content", output)))
         if run_id in self._running:
             self._running.pop(run_id)[1].result = getattr(output, "content", output)
             self.turn.end(run_id)
@@ -115,24 +170,20 @@ class CallTracker(BaseCallbackHandler):
         self.turn.end(run_id, error)
 
 
-class _StartReservation(BaseCallbackHandler):
-    """Reserves the cost of the model calls that are made in the node's event loop."""
+class _AwaitCompletionModel(BaseCallbackHandler):
+    """Waits for the reservation of a model that completes a string."""
 
     raise_error = run_inline = True
+    ignore_chat_model = ignore_chain = True  # pyright: ignore
 
     def __init__(self, calls: CallTracker) -> None:
         self._calls = calls
 
-    async def on_chat_model_start(self, serialized: Any, messages: Any, *, run_id: UUID, **kwargs: Any) -> None:
-        if self._calls.turn._in_loop():
-            self._calls.reserving[run_id] = self._calls.begin(messages, run_id, kwargs)
-
     async def on_llm_start(self, serialized: Any, prompts: Any, *, run_id: UUID, **kwargs: Any) -> None:
-        if self._calls.turn._in_loop():
-            await asyncio.wrap_future(self._calls.begin(prompts, run_id, kwargs))
+        await self._calls.reserved(prompts, run_id, kwargs)
 
 
-class _AwaitReservation(BaseCallbackHandler):
+class _AwaitChatModel(BaseCallbackHandler):
     """Waits for the reservation. An error of an inline handler would leave the other handlers unawaited."""
 
     raise_error = True
@@ -142,5 +193,57 @@ class _AwaitReservation(BaseCallbackHandler):
         self._calls = calls
 
     async def on_chat_model_start(self, serialized: Any, messages: Any, *, run_id: UUID, **kwargs: Any) -> None:
-        if reserving := self._calls.reserving.pop(run_id, None):
-            await asyncio.wrap_future(reserving)
+        await self._calls.reserved(messages, run_id, kwargs)
+
+
+def _fixed(options: Mapping[str, Any]) -> str:
+    return f"{options.get('tools', '')}{options.get('response_format', '')}"
+
+
+def _tracker(run_manager: Any) -> CallTracker | None:
+    return next((each for each in getattr(run_manager, "handlers", ()) if isinstance(each, CallTracker)), None)
+
+
+def _without_repeated_calls(result: ChatResult) -> ChatResult:
+    """Some servers stream one call twice."""
+    for message in (cast("Any", each.message) for each in result.generations):
+        if len(calls := getattr(message, "tool_calls", ())) > 1:
+            message.tool_calls = [call for at, call in enumerate(calls) if not call["id"] or call not in calls[:at]]
+    return result
+
+
+def _fit_requests() -> None:
+    generate: Any = BaseChatModel._generate_with_cache
+    agenerate: Any = BaseChatModel._agenerate_with_cache
+
+    @wraps(agenerate)
+    async def awaiting(model: Any, messages: Any, stop: Any = None, run_manager: Any = None, **options: Any) -> Any:
+        attempt = partial(agenerate, model, stop=stop, run_manager=run_manager, **options)
+        if (calls := _tracker(run_manager)) is None:
+            return await attempt(messages)
+        return _without_repeated_calls(await calls.fitter(model, run_manager.run_id, messages, options).send(attempt))
+
+    @wraps(generate)
+    def blocking(model: Any, messages: Any, stop: Any = None, run_manager: Any = None, **options: Any) -> Any:
+        attempt = partial(generate, model, stop=stop, run_manager=run_manager, **options)
+        if (calls := _tracker(run_manager)) is None:
+            return attempt(messages)
+        calls.check_reserved(run_manager.run_id)
+        fitter = calls.fitter(model, run_manager.run_id, messages, options)
+        while True:
+            if fitter.wants_summary and not calls.turn._in_loop():
+                calls.turn._submit(fitter.summarize).result()
+            try:
+                result = attempt(fitter.request())
+            except Exception as error:
+                if not fitter.repeats(error):
+                    raise
+            else:
+                fitter.accepted()
+                return _without_repeated_calls(result)
+
+    cast("Any", BaseChatModel)._generate_with_cache = blocking
+    cast("Any", BaseChatModel)._agenerate_with_cache = awaiting
+
+
+_fit_requests()

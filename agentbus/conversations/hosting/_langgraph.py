@@ -1,121 +1,106 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false
-"""The adapter for LangGraph.
-
-Each turn runs a copy of the graph with an in-memory checkpointer that holds the session's state.
-"""
+"""The adapter for LangGraph, and the tools of other agents as LangChain tools."""
 
 from __future__ import annotations
 
 import asyncio
-import json
-from base64 import b64decode, b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
-from contextlib import aclosing, suppress
+from contextlib import suppress
+from copy import copy
 from functools import partial
-from typing import Any, ClassVar, cast, get_args, get_type_hints
+from typing import Any, ClassVar, get_args, get_type_hints
 
-from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, convert_to_messages, messages_from_dict
 from langchain_core.tools import BaseTool, StructuredTool
-from langgraph.channels import LastValue
-from langgraph.checkpoint.base import empty_checkpoint
-from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.channels import DeltaChannel
+from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt import ToolNode
 
+from ..._validation import shown
 from ...errors import ConfigurationError, DefinitionError
-from .._chat_types import Call, Role, Said
-from .._history_repair import NO_ANSWER
+from .._wire_messages import Ask
 from ..tools import Toolbox
-from ..tools._remote_tools import AgentTool
-from ..tools._result_formatting import whole_text_of
-from ._history import StoredMessage, data_url
-from ._langchain_callbacks import REMOTE, CallTracker
-from ._turn import CURRENT, Adapter, HostedTurn, paused
-
-OUTPUT = "structured_response"
-"""The key under which LangChain's agents return structured output."""
-ROLES: dict[str, Role] = {"human": "user", "system": "system", "tool": "tool"}
+from ..tools._function_tool import Tool
+from ._langchain_callbacks import REMOTE
+from ._langchain_messages import FORMAT
+from ._langgraph_run import GraphRun, HostedGraph
+from ._turn import CURRENT, Adapter, HostedTurn
 
 
 class LangGraphAdapter(Adapter):
-    """Runs a compiled graph."""
+    """Runs a compiled graph. `Hosted` describes the options."""
 
     framework: ClassVar[str] = "LangGraph"
+    durable: ClassVar[bool] = True
+    _format = FORMAT
 
-    def __init__(self, graph: Any) -> None:
-        if "messages" not in graph.channels:
+    def __init__(
+        self,
+        graph: Any,
+        *,
+        to_input: Callable[[Ask], Any] | None = None,
+        to_answer: Callable[[Any], Any] | None = None,
+        stream_nodes: Iterable[str] | None = None,
+        own_checkpointer: bool = False,
+        approve_interrupts: bool = False,
+    ) -> None:
+        for name, function in (("to_input", to_input), ("to_answer", to_answer)):
+            if function is not None and not callable(function):
+                raise DefinitionError(f"Hosted: {name}={shown(function)} is not a function. Write {name}=lambda ...")
+        if "messages" not in graph.channels and not (to_input and to_answer):
             raise DefinitionError(
-                "Hosted: the state of the graph has no `messages`, so the graph cannot receive a question. Derive the "
-                "state from langgraph.graph.MessagesState"
+                "Hosted: the state of the graph has no `messages`, so the graph cannot receive a question. Pass "
+                'to_input=lambda ask: {"topic": ask.text} and to_answer=lambda state: state["result"]'
             )
-        self._graph = graph
-        types = _classes(each.ValueType for key, each in graph.channels.items() if key != "messages")
-        self._serializer = JsonPlusSerializer(pickle_fallback=False, allowed_msgpack_modules=types)
+        if own_checkpointer and not isinstance(graph.checkpointer, BaseCheckpointSaver):
+            raise DefinitionError(
+                "Hosted: own_checkpointer=True, but the graph has none. Compile it with checkpointer=..., or leave the "
+                "option out"
+            )
         graphs = [graph, *(each for _, each in graph.get_subgraphs(recurse=True))]
-        nodes = [node.bound for each in graphs for node in getattr(each, "nodes", {}).values()]
-        self._tools = {
-            name: tool for node in nodes if isinstance(node, ToolNode) for name, tool in node.tools_by_name.items()
+        nodes = [(name, node.bound) for each in graphs for name, node in getattr(each, "nodes", {}).items()]
+        channels = [item for each in graphs for item in getattr(each, "channels", {}).items()]
+        types = _classes(getattr(each, "ValueType", None) for key, each in channels if key != "messages")
+        tools = {
+            key: tool for _, node in nodes if isinstance(node, ToolNode) for key, tool in node.tools_by_name.items()
         }
+        self._hosted = HostedGraph(
+            graph=graph if own_checkpointer else _with_snapshots(graph),
+            serializer=JsonPlusSerializer(pickle_fallback=False, allowed_msgpack_modules=types),
+            tools=tools,
+            has_breakpoints=any(
+                getattr(each, f"interrupt_{at}_nodes", ()) for each in graphs for at in ("before", "after")
+            ),
+            to_input=to_input,
+            to_answer=to_answer,
+            stream_nodes=_known_nodes(stream_nodes, {name for name, _ in nodes} - {"__start__"}),
+            own_checkpointer=own_checkpointer,
+            approve_interrupts=approve_interrupts,
+        )
 
     async def run(self, turn: HostedTurn) -> None:
-        saver, calls = InMemorySaver(), CallTracker(turn, self._tools)
-        graph = self._graph.copy({"checkpointer": saver})
-        config = _configuration(turn, graph)
-        config["callbacks"] = [*calls.handlers(), *config.get("callbacks", ())]
-        values = turn.history(self._values)
-        if values["messages"]:
-            versions: Any = dict.fromkeys(values, saver.get_next_version(None, None))
-            checkpoint: Any = {**empty_checkpoint(), "channel_values": values, "channel_versions": versions}
-            thread: Any = {"configurable": {"thread_id": turn.session, "checkpoint_ns": ""}}
-            saver.put(thread, checkpoint, {"source": "update", "step": 0, "parents": {}}, versions)
-        content: list[Any] = [{"type": "text", "text": turn.text}] if turn.text else []
-        content += [{"type": "image_url", "image_url": {"url": data_url(image)}} for image in turn.images]
-        asked = [HumanMessage(content if turn.images else turn.text)]
-        if isinstance(graph.channels["messages"], LastValue):
-            asked = [*values["messages"], *asked]  # without a reducer, the input replaces the history
-        text = await self._stream(turn, graph, asked, config, calls)
-        state = await graph.aget_state(config)
-        if state.next or state.interrupts:
-            raise paused("an interrupt")
-        values = dict(state.values)
-        output, messages = values.pop(OUTPUT, None), convert_to_messages(values.pop("messages"))
-        last = messages[-1]
-        answer = whole_text_of(output) if output is not None else "" if last.type == "human" else last.text
-        if isinstance(last, AIMessage) and not (last.text.strip() or last.tool_calls):
-            messages.pop()  # servers refuse an empty message
-        if not isinstance(messages[-1], AIMessage):  # and a question after a question or a tool result
-            messages.append(AIMessage(answer or NO_ANSWER.text))
-        kind, data = self._serializer.dumps_typed(values)
-        stored = [StoredMessage({"type": m.type, "data": m.model_dump(mode="json")}, _view(m)) for m in messages]
-        await turn.save(stored, [kind, b64encode(data).decode()] if values else None)
-        if not (_is_json(text) if output is not None else text.endswith(answer)):
-            await turn.say(answer)
-
-    async def _stream(self, turn: HostedTurn, graph: Any, asked: object, config: object, calls: CallTracker) -> str:
-        """Run the graph, stream the text of its models, and return that text."""
-        turn._answers_refusal = calls.is_running
-        silent, sent = not turn.streams or "generate_structured_response" in graph.nodes, list[str]()
-        options = {**turn.options, "stream_mode": "messages", "subgraphs": True, "durability": "exit"}
-        events = graph.astream({"messages": asked}, config, context=turn.deps, **options)
-        async with aclosing(events):
-            async for _, (message, metadata) in events:
-                path = [each.partition(":")[0] for each in metadata.get("langgraph_checkpoint_ns", "").split("|")]
-                in_tool = isinstance(getattr(graph.nodes.get(path[0]), "bound", None), ToolNode)
-                if isinstance(message, AIMessage) and not silent and not in_tool:
-                    sent.append(str(message.text))
-                    await turn.say(sent[-1])
-        return "".join(sent)
-
-    def _values(self, messages: list[Any], state: Any) -> dict[str, Any]:
-        values: dict[str, Any] = self._serializer.loads_typed((state[0], b64decode(state[1]))) if state else {}
-        return {**values, "messages": messages_from_dict(messages)}
+        turn._output = await turn.step("run the graph", lambda: GraphRun(self._hosted, turn).answer(), again="\n\n")
 
 
-def _configuration(turn: HostedTurn, graph: Any) -> dict[str, Any]:
-    given: dict[str, Any] = dict(cast("Any", turn.deps)) if isinstance(turn.deps, Mapping) else {}
-    config = given if "configurable" in given else {"configurable": {} if graph.context_schema else given}
-    return {**config, "configurable": {**config["configurable"], "thread_id": turn.session}}
+def _known_nodes(given: Iterable[str] | None, names: set[str]) -> frozenset[str] | None:
+    if given is None:
+        return None
+    if isinstance(given, str) or not hasattr(given, "__iter__") or not (found := frozenset(given)) <= names:
+        raise DefinitionError(
+            f"Hosted: stream_nodes={shown(given)} is not a list of the graph's nodes. Choose from {sorted(names)}"
+        )
+    return found
+
+
+def _with_snapshots(graph: Any) -> Any:
+    """Make each `DeltaChannel` write its whole value, so that the latest checkpoint is enough."""
+    channels: dict[str, Any] = dict(graph.channels)
+    for name, channel in graph.channels.items():
+        if isinstance(channel, DeltaChannel):
+            channels[name] = copy(channels[name])
+            channels[name].snapshot_frequency = 1
+    return graph.copy({"channels": channels})
 
 
 def _classes(annotations: Iterable[Any]) -> list[Any]:
@@ -131,22 +116,9 @@ def _classes(annotations: Iterable[Any]) -> list[Any]:
     return [each for each in seen if isinstance(each, type) and each.__module__ not in ("builtins", "typing")]
 
 
-def _is_json(text: str) -> bool:
-    with suppress(ValueError):
-        json.loads(text)
-        return True
-    return False
-
-
-def _view(message: BaseMessage) -> Said:
-    calls = message.tool_calls if isinstance(message, AIMessage) else []
-    shown = tuple(Call(call["id"] or "", call["name"], "") for call in calls)
-    return Said(ROLES.get(message.type, "assistant"), str(message.text), shown)
-
-
-def as_langchain_tool(tool: AgentTool) -> BaseTool:
+def as_langchain_tool(name: str, tool: Tool) -> BaseTool:
     """Return a LangChain tool that calls `tool` for the hosted turn in which it runs."""
-    name, box = tool.name, Toolbox({tool.name: tool})
+    box = Toolbox({name: tool})
 
     def start(arguments: Mapping[str, Any], *, blocks: bool) -> Future[str]:
         if (turn := CURRENT.get()) is None:

@@ -1,3 +1,4 @@
+# pyright: reportPrivateUsage=false
 """`HostedTurn`, through which an adapter uses the bus, and `Adapter`, the base class of adapters.
 
 A framework runs in tasks and threads of its own, while the reply is a generator. `streamed` connects them with a queue.
@@ -25,9 +26,10 @@ from ...runtime._task_errors import let_go
 from ...storage.turns import step_in_pieces
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
+from .._durable_steps import goes_on
 from .._remote_errors import own_errors
-from .._wire_messages import Part
-from ..models._context_overflow_errors import overflow_of
+from .._wire_messages import Ask, Part
+from ..models._context_overflow_errors import overflow_in
 from ..sessions import Session
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
@@ -35,7 +37,8 @@ from ..tools._result_formatting import has_secrets, whole_text_of
 from ..tools._tool_call_approval import discreet, lasting, together, wait_for
 from ..tools._tool_spec import ToolSpec
 from ._calls import FrameworkCall, ModelCall, ToolCall, TurnCosts
-from ._history import NativeHistory, StoredMessage, encodings
+from ._history import MessageFormat, NativeHistory, StoredMessage, encodings
+from ._request_fitting import TurnFitting
 
 T = TypeVar("T")
 
@@ -57,6 +60,7 @@ class Adapter(ABC):
 
     framework: ClassVar[str]
     durable: ClassVar[bool] = False
+    _format: ClassVar[MessageFormat[Any] | None] = None
 
     @abstractmethod
     async def run(self, turn: HostedTurn) -> None:
@@ -91,6 +95,12 @@ class HostedTurn:
         self.tools: Sequence[ToolDefinition] = box.offers
         self.streams = True
         self.options: Mapping[str, Any] = {}
+        self._ask = Ask()
+        self._approval = ""
+        self._store_limit = 0
+        self._charges_inner_runs = False
+        self._output: str | None = None
+        self._fitting = TurnFitting(history, costs)
         self._history = history
         self._costs = costs
         self._box = box
@@ -122,7 +132,7 @@ class HostedTurn:
         If the history exceeds the session's size limit, the oldest turns are dropped.
         """
         with own_errors():
-            await self.ctx.step("store messages", self._history.store, messages, state)
+            await self.ctx.step("store messages", self._store_once, messages, state)
 
     async def say(self, output: object) -> None:
         """Send the next chunk of the answer. A value that is not a string is sent as JSON."""
@@ -177,7 +187,7 @@ class HostedTurn:
         async def recorded() -> AsyncGenerator[Any, None]:
             async with aclosing(streamed(run)) as parts:
                 async for part in parts:
-                    yield part.text or {"tool": part.tool, "waits_for": part.waits_for}
+                    yield part.text or {"tool": part.tool, "waits_for": part.waits_for, "question_id": part.question_id}
             yield results
 
         try:
@@ -213,6 +223,7 @@ class HostedTurn:
     async def _run(self, adapter: Adapter) -> None:
         CURRENT.set(self)
         GATE.set(self._gate)
+        self._charges_inner_runs = adapter._format is not None  # any other adapter charges its calls itself
         while True:
             try:
                 await adapter.run(self)
@@ -220,12 +231,31 @@ class HostedTurn:
             except Exception as error:
                 if (failure := self._costs.model_error(error)) is None:
                     raise
-                if self._begun or overflow_of(str(error)) is None or not self._history.shorten():
+                # The framework may have put the history where the shortening of a single request does not find it.
+                repeats = not (self._begun or self._fitting.has_dropped) and overflow_in(error) is not None
+                if not (repeats and self._history.session.overflow != "refuse" and self._history.shorten()):
                     raise failure from error
+
+    async def _store_once(self, messages: Sequence[StoredMessage], state: Any) -> None:
+        if not self._history.is_stored():
+            await self._history.store(messages, state)
+
+    async def _finish(self, output: str, *, was_streamed: bool, separator: str = "") -> None:
+        """Record the final output for callers that do not stream, and send it unless it was streamed."""
+        self._output = output.encode("utf-8", "replace").decode()
+        if output and not was_streamed:
+            await self.say(separator + output)
+
+    async def _after_failure(self, error: BaseException, store: Callable[[], Awaitable[None]]) -> None:
+        """Store what a failed or cancelled turn has done, unless another process continues the turn."""
+        with suppress(AgentBusError, TimeoutError):
+            async with asyncio.timeout(STOP_S - 0.5):
+                if isinstance(error, Exception) or not await goes_on(self.ctx):
+                    await store()
 
     async def _close(self) -> None:
         """Cancel the remaining work of the turn. A call that has ended still settles its actual cost."""
-        self._ended = True
+        self._ended, self._charges_inner_runs = True, False
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -295,14 +325,6 @@ class HostedTurn:
         passed = Future[str | None]()
         passed.set_result(None)
         return passed
-
-
-def paused(how: str) -> ConfigurationError:
-    """Return the error for a run that a framework has paused to ask a person."""
-    return ConfigurationError(
-        f"the agent has paused at {how}, but a hosted run cannot be resumed. Use @tool(approval=...) to wait for a "
-        "person. The session is unchanged"
-    )
 
 
 async def streamed(work: Callable[[], Coroutine[Any, Any, None]]) -> AsyncGenerator[Part, None]:

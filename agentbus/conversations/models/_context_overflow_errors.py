@@ -1,12 +1,20 @@
-"""Recognizes the refusal of a request that exceeds the model's context. Pure.
+"""Classifies the errors of model servers, for `Model` and for hosted agents. Pure.
 
-Servers share no code for this error, so their messages have to be read. This module is the only place that does so.
+The HTTP status decides first. Servers share no code for a request that exceeds the model's context, so the messages of
+refusals have to be read too. This module is the only place that does so.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Any
+
+from ...errors import ModelFailed, ModelRefused, ModelUnavailable
+
+NEGOTIABLE = (400, 402, 413, 422)
+"""The statuses with which servers refuse a field of a request, or its value."""
 
 _OVERFLOW = re.compile(
     r"context[ _-]?(?:length|size|window|limit)|maximum (?:context|model|prompt|sequence) length|max_model_len"
@@ -16,6 +24,8 @@ _OVERFLOW = re.compile(
     r" (?:the )?(?:max|limit)|max_tokens must be at least 1, got (?:-|0)",
     re.IGNORECASE,
 )
+_RATE_LIMIT = re.compile(r"rate[ _-]?limit|tokens per (?:min|hour|day)|throttl|please wait", re.IGNORECASE)
+_UNSUPPORTED = re.compile(r"not support|unsupported|requires --jinja", re.IGNORECASE)
 _FIELD_REFUSED = "extra_forbidden"  # such an error quotes the field's value, which may contain any words
 _UNCOUNTED = re.compile(r"at least \d+ input tokens|you passed \d+ input|contains \d+ characters", re.IGNORECASE)
 _CONTEXT = re.compile(
@@ -47,9 +57,44 @@ class ContextOverflow:
     uncounted: bool = False
 
 
+def failure_type(status: int | None, code: object, text: str) -> type[ModelFailed]:
+    """Return `ModelUnavailable` if repeating the request can help, and otherwise `ModelRefused`."""
+    if status is None or status < 400:
+        return ModelRefused if overflow_of(text) else ModelUnavailable
+    if code == "insufficient_quota" or (status == 500 and (overflow_of(text) or _UNSUPPORTED.search(text))):
+        return ModelRefused
+    return ModelUnavailable if status in (408, 409, 429) or status >= 500 else ModelRefused
+
+
+def overflow_in(error: BaseException) -> ContextOverflow | None:
+    """Return the overflow that an error reports. The message counts only if the status allows an overflow."""
+    status = status_of(error)
+    return overflow_of(str(error)) if status is None or status < 400 or status in (*NEGOTIABLE, 500) else None
+
+
+def status_of(error: BaseException) -> int | None:
+    """Return the HTTP status of an error or of its cause, in the places where the providers' clients keep it."""
+    for each in causes(error):
+        response: Any = getattr(each, "response", None)
+        found: list[Any] = [getattr(each, "status_code", None), getattr(response, "status_code", None)]
+        if hasattr(response, "get"):
+            found.append(response.get("ResponseMetadata", {}).get("HTTPStatusCode"))
+        if status := next((value for value in found if isinstance(value, int)), None):
+            return status
+    return None
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and up to 15 errors that led to it."""
+    for _ in range(16):
+        if error is not None:
+            yield error
+            error = error.__cause__ or error.__context__
+
+
 def overflow_of(refusal: str) -> ContextOverflow | None:
     """What a server's message says about an overflow, or None if it reports something else."""
-    if not _OVERFLOW.search(refusal) or _FIELD_REFUSED in refusal:
+    if not _OVERFLOW.search(refusal) or _FIELD_REFUSED in refusal or _RATE_LIMIT.search(refusal):
         return None
     refusal = re.sub(r"(?<=\d),(?=\d{3})", "", refusal)
     if _UNCOUNTED.search(refusal):

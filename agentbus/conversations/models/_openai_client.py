@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from hashlib import sha256
@@ -18,7 +17,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
 from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
-from ._context_overflow_errors import overflow_of
+from ._context_overflow_errors import NEGOTIABLE, failure_type, overflow_of
 from ._openai_chat_format import Form, is_shallow
 from ._server_dialects import ChatRequest, Dialect, DialectNegotiation
 from ._stream_assembly import AnswerAssembler
@@ -35,17 +34,12 @@ LARGEST_EVENT = 8 << 20
 MAX_ERROR_CHARACTERS = 2000
 """Characters of an error's body that are shown."""
 
-_UNSUPPORTED = re.compile(r"not support|unsupported|requires --jinja", re.IGNORECASE)
-
-
 OPENAI = "https://api.openai.com/v1"
 RETRIES = 3
 TIMEOUT_S = 600.0
 """The default of the longest wait for the next chunk."""
 SHOWN = 300
 """Characters of an unexpected response that an error message shows."""
-NEGOTIABLE = (400, 402, 413, 422)
-"""The statuses with which servers refuse a field of a request, or its value."""
 
 
 class OpenAIModel:
@@ -96,7 +90,7 @@ class OpenAIModel:
         """
         client = await self.connect()
         longest = min(filter(None, (longest, self._longest)), default=0)
-        assembly = AnswerAssembler(self._identity, longest)
+        assembly = AnswerAssembler(self._identity, longest, structured=options.schema is not None)
         request = ChatRequest(said, offers, options, self._identity)
         async with await self._ask(client, request, longest, options.timeout_s) as stream:
             await _check_kind(stream)
@@ -168,8 +162,7 @@ class OpenAIModel:
 
     def _refusal(self, error: APIStatusError) -> ModelFailed:
         text = self._hide(f"{self._url} answered {details(error)}")
-        busy = error.status_code in (408, 409, 429) or error.status_code >= 500
-        if busy and error.code != "insufficient_quota" and not (error.status_code == 500 and is_permanent(text)):
+        if failure_type(error.status_code, error.code, text) is ModelUnavailable:
             pause = error.response.headers.get("retry-after")
             return ModelUnavailable(
                 f"{text}; the server asks clients to wait (Retry-After: {pause})" if pause else text
@@ -262,11 +255,6 @@ def with_cause(error: Exception) -> str:
     """Return the message of a client error together with its cause."""
     cause = error.__cause__
     return f"{error} ({type(cause).__name__}: {cause})" if cause is not None else str(error)
-
-
-def is_permanent(message: str) -> bool:
-    """Whether an error with the status 500 is caused by the request, so that repeating the request cannot help."""
-    return overflow_of(message) is not None or _UNSUPPORTED.search(message) is not None
 
 
 def _message(body: Any) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
-from ...errors import AnswerBroken, AnswerCutOff, AnswerFiltered
+from ...errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed
 from .._chat_types import AnswerPiece, Call, Extra, Usage
 from ._openai_chat_format import Form
 from ._unknown_response_fields import Fields, collect, prose_bytes
@@ -23,8 +23,9 @@ COMPLETE = frozenset(
     {"stop", "tool_calls", "function_call", "eos", "eos_token", "end_turn", "stop_sequence", "tool_use"}
 )
 """The finish reasons of a complete answer."""
-CUT_OFF = frozenset({"length", "max_tokens", "model_length"})
-FILTERED = frozenset({"content_filter", "safety"})
+CUT_OFF = frozenset({"length", "max_tokens", "model_length", "max_output_tokens"})
+FILTERED = frozenset({"content_filter", "safety", "content_filtered", "guardrail_intervened", "refusal"})
+ABORTED = frozenset({"abort", "aborted", "error", "cancelled", "insufficient_system_resource"})
 MOST_BYTES = 4 << 20
 """Bytes of text, reasoning and tool calls after which any answer is cut off. An empty chunk counts as 16."""
 
@@ -48,13 +49,16 @@ class AnswerAssembler:
     Args:
         identity: Identifies the model in the unknown fields of its answer.
         longest: The token limit that was sent to the server, or 0 for no limit.
+        structured: Whether the answer must be JSON, so that the text of a refusal is an error.
 
     Attributes:
         characters: The characters of text received so far.
         unseen: The bytes of reasoning and tool calls received so far.
     """
 
-    def __init__(self, identity: str = "", longest: int = 0) -> None:
+    def __init__(self, identity: str = "", longest: int = 0, *, structured: bool = False) -> None:
+        self._structured = structured
+        self._refusal = ""
         self.characters = 0
         self.unseen = 0
         self._identity = identity
@@ -94,7 +98,11 @@ class AnswerAssembler:
         self._check_finish()
         if nameless := next((call for call in self._calls if not call.name), None):
             raise AnswerBroken(f"the model called a tool without saying which; arguments: {nameless.arguments[:200]}")
+        seen: set[tuple[str, str, str]] = set()
         for number, call in enumerate(self._calls):
+            if call.id and (call.id, call.name, call.arguments) in seen:
+                continue  # some servers stream one call under two indexes
+            seen.add((call.id, call.name, call.arguments))
             yield Call(call.id or f"call_{number}", call.name, call.arguments or "{}")
 
     def _check_finish(self) -> None:
@@ -103,19 +111,19 @@ class AnswerAssembler:
             raise AnswerBroken("the model's answer is empty: it has no `choices`")
         if not finish:
             raise AnswerBroken(f"the model's answer broke off {after}")
-        if finish in CUT_OFF:
-            raise AnswerCutOff(f"the model reached its limit of tokens {after}")
-        if finish in FILTERED:
-            raise AnswerFiltered(f"the provider's content filter ended the answer {after}")
+        if self._refusal:
+            raise AnswerFiltered(f"the model declined to answer: {self._refusal}")
         if finish not in COMPLETE:
-            raise AnswerBroken(f"the model's answer broke off {after}, with the finish reason {self._finish[:80]!r}")
+            raise ending_error(self._finish, self.characters)
 
     def _take(self, chunk: Form) -> str:
         choice = _form(chunk["choices"][0]) if isinstance(chunk.get("choices"), list) and chunk["choices"] else {}
         self._begun = self._begun or bool(choice)
-        self._usage = _usage(_form(chunk.get("usage") or choice.get("usage"))) or self._usage
+        self._usage = usage_of(_form(chunk.get("usage") or choice.get("usage"))) or self._usage
         self._finish = str(choice.get("finish_reason") or self._finish)
         delta = _form(choice.get("delta"))
+        if self._structured and isinstance(delta.get("refusal"), str):
+            self._refusal = (self._refusal + delta["refusal"])[:2000]
         text, parts = _content(delta.get("content") or delta.get("refusal") or "")
         unknown = {name: value for name, value in delta.items() if name not in _OF_DELTA and value is not None}
         unknown |= {"content": parts} if parts else {}
@@ -182,6 +190,16 @@ class _Length:
             self._in_word = not text[-1].isspace()
 
 
+def ending_error(finish: str, characters: int) -> ModelFailed:
+    """Return the error for an answer whose finish reason shows that it is incomplete."""
+    after = f"after {characters} characters"
+    if finish.lower() in CUT_OFF:
+        return AnswerCutOff(f"the model reached its limit of tokens {after}")
+    if finish.lower() in FILTERED:
+        return AnswerFiltered(f"the provider's content filter ended the answer {after}")
+    return AnswerBroken(f"the model's answer broke off {after}, with the finish reason {finish[:80]!r}")
+
+
 def _form(value: Any) -> Form:
     """The fields of an object of the client, those that the client does not know included."""
     if value is None or isinstance(value, dict):
@@ -220,7 +238,7 @@ def _is_json(text: str) -> bool:
     return True
 
 
-def _usage(usage: Form) -> Usage | None:
+def usage_of(usage: Form) -> Usage | None:
     """The tokens that are billed, or None if the server has counted nothing.
 
     Servers report reasoning as a part of ``completion_tokens``, or only in ``total_tokens``, or only by itself.

@@ -202,7 +202,7 @@ class Arguments:
         match error["type"]:
             case "json_invalid":
                 return f"the arguments are not JSON ({error['msg'].removeprefix('Invalid JSON: ')})"
-            case "model_type":
+            case "model_type" if not where:
                 return "the arguments are not a JSON object"
             case "missing":
                 return f"{where!r} is missing"

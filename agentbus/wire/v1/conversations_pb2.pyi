@@ -64,20 +64,22 @@ class Attachment(_message.Message):
     def __init__(self, media_type: _Optional[str] = ..., data: _Optional[bytes] = ..., cid: _Optional[str] = ...) -> None: ...
 
 class Part(_message.Message):
-    __slots__ = ("text", "tool", "tokens", "waits_for", "question_id", "status")
+    __slots__ = ("text", "tool", "tokens", "waits_for", "question_id", "output", "status")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     TOOL_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     text: str
     tool: str
     tokens: int
     waits_for: str
     question_id: str
+    output: str
     status: str
-    def __init__(self, text: _Optional[str] = ..., tool: _Optional[str] = ..., tokens: _Optional[int] = ..., waits_for: _Optional[str] = ..., question_id: _Optional[str] = ..., status: _Optional[str] = ...) -> None: ...
+    def __init__(self, text: _Optional[str] = ..., tool: _Optional[str] = ..., tokens: _Optional[int] = ..., waits_for: _Optional[str] = ..., question_id: _Optional[str] = ..., output: _Optional[str] = ..., status: _Optional[str] = ...) -> None: ...
 
 class AskModel(_message.Message):
     __slots__ = ("history", "tools", "longest", "session", "turn", "options")

@@ -1,0 +1,82 @@
+# pyright: reportUnknownMemberType=false
+"""Converts and repairs the messages of LangChain."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, ToolMessage
+
+from .._chat_types import Call, Role, Said
+from .._history_repair import NO_ANSWER
+from ._history import MessageFormat, data_url
+
+ROLES: dict[str, Role] = {"human": "user", "system": "system", "tool": "tool"}
+
+
+def _view(message: BaseMessage) -> Said:
+    calls = message.tool_calls if isinstance(message, AIMessage) else []
+    shown = tuple(Call(call["id"] or "", call["name"], str(call["args"])) for call in calls)
+    return Said(ROLES.get(message.type, "assistant"), str(message.text), shown, getattr(message, "tool_call_id", ""))
+
+
+def _plain(said: Said) -> BaseMessage:
+    name = f"agentbus-settings-{said.role}" if said.pinned else None  # `add_messages` replaces a message by its id
+    if said.role != "user":
+        return AIMessage(said.text, id=name)
+    content: list[Any] = [{"type": "text", "text": said.text}] if said.text else []
+    content += [{"type": "image_url", "image_url": {"url": data_url(image)}} for image in said.images]
+    return HumanMessage(content if said.images else said.text, id=name)
+
+
+def _dump(message: BaseMessage) -> Any:
+    return {"type": message.type, "data": filled(message).model_dump(mode="json", fallback=str)}
+
+
+def _with_text(message: BaseMessage, text: str) -> BaseMessage:
+    return message.model_copy(update={"content": text})
+
+
+FORMAT = MessageFormat[BaseMessage](_view, _plain, _dump, _with_text)
+
+
+def filled(message: BaseMessage) -> BaseMessage:
+    """Replace an empty answer, which servers refuse."""
+    is_empty = isinstance(message, AIMessage) and not (
+        message.tool_calls or message.additional_kwargs.get("tool_calls")
+    )
+    has_content = message.content.strip() if isinstance(message.content, str) else message.content
+    return _with_text(message, NO_ANSWER.text) if is_empty and not has_content else message
+
+
+def open_calls(messages: Sequence[BaseMessage]) -> list[Any]:
+    """Return the calls of the last answer that have no result."""
+    answered: set[str] = set()
+    for message in reversed(messages):
+        if not isinstance(message, ToolMessage):
+            return [call for call in getattr(message, "tool_calls", ()) if call["id"] not in answered]
+        answered.add(message.tool_call_id)
+    return []
+
+
+def closing(messages: Sequence[BaseMessage], ran: Mapping[str, Any], missing: str, answer: str) -> list[BaseMessage]:
+    """Return the messages that must follow the last turn before a server accepts another question.
+
+    Args:
+        messages: The history.
+        ran: The name, the arguments and the result of the tools that a failed turn has called, by the id of the call.
+        missing: The result of any other open call.
+        answer: The text that ends the turn.
+    """
+    waiting = [call["id"] for call in open_calls(messages)]
+    found: list[BaseMessage] = [
+        ToolMessage(ran[key][2] if key in ran else missing, tool_call_id=key) for key in waiting
+    ]
+    for key, (name, arguments, result) in ran.items():
+        if key not in waiting:  # a subgraph has made this call
+            found.append(AIMessage("", tool_calls=[{"id": key, "name": name, "args": arguments}]))
+            found.append(ToolMessage(result, tool_call_id=key))
+    if found or (messages and messages[-1].type in ("human", "tool")):
+        found.append(AIMessage(answer or NO_ANSWER.text))
+    return found

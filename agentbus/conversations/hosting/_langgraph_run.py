@@ -1,0 +1,364 @@
+# pyright: reportPrivateUsage=false, reportUnknownMemberType=false
+"""One turn of a graph: where it starts, what it streams, and what becomes of its interrupts.
+
+The session's progress records how the previous run has stopped:
+
+* ``paused``: the id of the checkpoint at which the graph waits for its caller or for the approvers;
+* ``turn`` and ``start``: a durable turn and its first checkpoint, so that another process can continue it;
+* ``ran`` and ``answer``: what the next turn adds to the messages before its question.
+
+Whether an interrupt needs a signature is always read from the interrupt itself, so no `Ask` can resume it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from functools import partial
+from inspect import isawaitable
+from typing import Any, cast
+
+from langchain_core.messages import AIMessage, AIMessageChunk
+from langchain_core.runnables.config import merge_configs
+from langchain_core.tools import BaseTool
+from langgraph.channels import LastValue
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.prebuilt import ToolNode
+from langgraph.types import Command, StateSnapshot
+from pydantic_core import to_jsonable_python
+
+from ...errors import AnswerCutOff, Refused
+from ...storage.turns._machine import StepId
+from ...storage.turns._replaying_context import _doing
+from .._chat_types import Said
+from .._wire_messages import Ask
+from ..sessions import SessionFull
+from ..sessions._history_trimming import NO_RESULT
+from ..tools._result_formatting import whole_text_of
+from ._langchain_callbacks import CallTracker
+from ._langchain_messages import FORMAT, closing, open_calls
+from ._langgraph_checkpointer import SessionCheckpointer, messages_in
+from ._langgraph_store import SharedStore
+from ._pauses import UNDECIDED, PausedCall, decide, stored_pause
+from ._turn import HostedTurn
+
+OUTPUT = "structured_response"
+"""The key under which LangChain's agents return structured output."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostedGraph:
+    """A graph, what was read from it once, and the options that `Hosted` describes."""
+
+    graph: Any
+    serializer: JsonPlusSerializer
+    tools: Mapping[str, BaseTool]
+    has_breakpoints: bool
+    to_input: Callable[[Ask], Any] | None
+    to_answer: Callable[[Any], Any] | None
+    stream_nodes: frozenset[str] | None
+    own_checkpointer: bool
+    approve_interrupts: bool
+
+
+class GraphRun:
+    """Answers one question with a copy of the graph."""
+
+    def __init__(self, hosted: HostedGraph, turn: HostedTurn) -> None:
+        self._hosted = hosted
+        self._turn = turn
+        self._history = turn._history
+        self._calls = CallTracker(turn, hosted.tools)
+        self._saver: SessionCheckpointer | None = None
+        self._sent = ""
+        self._has_acted = False  # whether a call was approved
+        graph = hosted.graph
+        changes: dict[str, Any] = {"store": SharedStore(turn) if graph.store is None else graph.store}
+        # Nobody can compare the graph's own checkpoints with the history that a client supplies.
+        if not hosted.own_checkpointer or turn._ask.HasField("history"):
+            fields = graph.stream_channels_list
+            self._saver = SessionCheckpointer(self._history, hosted.serializer, fields, self._after_write)
+            changes["checkpointer"] = self._saver
+        turn.history(self._saver.load if self._saver else lambda *_: None)
+        self._graph = graph.copy(changes)
+        self._options = {"context": turn.deps, **turn.options}
+        self._config = self._configuration(self._options.pop("config", None))
+        turn._answers_refusal = self._calls.is_running
+
+    def _configuration(self, own: Any) -> Any:
+        deps = self._turn.deps
+        given: Any = dict(cast("Any", deps)) if isinstance(deps, Mapping) else {}
+        config: Any = (
+            given if "configurable" in given else {"configurable": {} if self._graph.context_schema else given}
+        )
+        ours: Any = {"configurable": {"thread_id": self._turn.session}, "callbacks": self._calls.handlers()}
+        return merge_configs(own, config, ours)
+
+    async def answer(self) -> str:
+        """Run the graph until it ends or asks its caller, and return the final output."""
+        before = await self._state()
+        try:
+            # A process that continues the turn skips finished nodes, and must not replay the steps of those nodes.
+            with _doing(StepId(f"run the graph from {_id_of(before)}", 0)):
+                state = await self._run(before)
+            output = await self._output(state)
+            self._note(paused=_id_of(state) if state.next else "", answer=output if _is_open(state) else "")
+            await self._store(finished=not state.next)
+        except BaseException as error:
+            await self._turn._after_failure(error, partial(self._store_failure, before, error))
+            raise
+        for text, error in self._calls.cut:
+            if text.strip() in output if text.strip() else not output:
+                raise error
+        is_structured = not self._hosted.to_answer and not state.next and _values(state).get(OUTPUT) is not None
+        was_streamed = _is_json(self._sent) if is_structured else output in self._sent
+        await self._turn._finish(output, was_streamed=was_streamed, separator="\n\n" if self._sent else "")
+        return output
+
+    async def _run(self, state: StateSnapshot) -> StateSnapshot:
+        progress, me, at = self._history.progress, self._turn.ctx.message_id, _id_of(state)
+        is_paused = progress.get("paused") == at and self._waits(state)
+        repeats = stored_pause(self._turn) is not None
+        if self._turn.durable and progress.get("turn") == me and (progress["start"] != at or not is_paused):
+            given = await self._takeover(state)
+        elif is_paused and not await self._paused_calls(state):
+            given = await self._reply(state)
+        elif is_paused and repeats:
+            given = await self._approved(state)
+        else:
+            given = await self._question(state)
+        if self._turn.durable and progress.get("turn") != me:
+            progress |= {"turn": me, "start": at}
+            await (self._history.store_progress() if self._saver is None else self._store())
+        while True:
+            await self._stream(given)
+            state = await self._state()
+            if not (self._waits(state) and await self._paused_calls(state)):
+                return state
+            given = await self._approved(state)
+
+    async def _takeover(self, state: StateSnapshot) -> Any:
+        """Return the input that continues this durable turn after its process has died."""
+        if self._history.progress["start"] == _id_of(state) and not self._history.progress.get("paused"):
+            return await self._question(state)
+        return await self._approved(state) if self._waits(state) and await self._paused_calls(state) else None
+
+    async def _state(self) -> StateSnapshot:
+        return await self._graph.aget_state(self._config)
+
+    # -- the input -------------------------------------------------------------------------------------------------
+
+    async def _input(self, state: StateSnapshot, earlier: list[Any]) -> Any:
+        """Return the graph's input for the question, after the `earlier` messages."""
+        turn, to_input = self._turn, self._hosted.to_input
+        question = FORMAT.plain(Said("user", turn.text, images=tuple(turn.images)))
+        given: Any = await _called(to_input, turn._ask) if to_input else {"messages": [question]}
+        if not (isinstance(given, dict) and isinstance(cast("Any", given).get("messages"), list)):
+            return cast("Any", given)
+        if isinstance(self._graph.channels.get("messages"), LastValue):  # without a reducer, the input replaces all
+            earlier = [*messages_in(state.values), *earlier]
+        return cast("Any", {**given, "messages": [*earlier, *given["messages"]]})
+
+    async def _question(self, state: StateSnapshot) -> Any:
+        """Start a new run. LangGraph discards the unfinished step of an earlier run, so its calls get results here."""
+        progress = self._history.progress
+        if state.tasks:  # without the writes of that step
+            state = await self._graph.aget_state(state.config)
+        missing = UNDECIDED if progress.pop("paused", "") else NO_RESULT
+        earlier = closing(messages_in(state.values), progress.pop("ran", {}), missing, progress.pop("answer", ""))
+        pinned = [] if self._saver else [FORMAT.plain(each) for each in self._history.pinned]
+        return await self._input(state, [*earlier, *pinned])
+
+    async def _reply(self, state: StateSnapshot) -> Any:
+        """Resume the graph with the caller's answer to its question."""
+        if not state.interrupts:
+            return Command(update=await self._input(state, []))
+        first, text = state.interrupts[0], self._turn.text
+        has_type = first.response_schema not in (None, str) and first.response_schema != {"type": "string"}
+        return Command(resume={first.id: json.loads(text) if has_type and _is_json(text) else text})
+
+    # -- interrupts ------------------------------------------------------------------------------------------------
+
+    def _waits(self, state: StateSnapshot) -> bool:
+        breaks = self._hosted.has_breakpoints or {"interrupt_before", "interrupt_after"} & self._options.keys()
+        return bool(state.interrupts or (state.next and breaks))
+
+    async def _paused_calls(self, state: StateSnapshot) -> dict[str, list[PausedCall]]:
+        """Return the calls that need a signature, by the id of their interrupt. A breakpoint has the empty id."""
+        everything = self._hosted.approve_interrupts
+        if not state.interrupts:
+            calls = list(_open_calls(await self._graph.aget_state(self._config, subgraphs=True)))
+            return {"": calls or [(name, {}) for name in state.next]} if calls or everything else {}
+        found = {each.id: _requested_calls(each.value) for each in state.interrupts}
+        for task in state.tasks if everything else ():
+            for each in task.interrupts:
+                if each.id in found and not found[each.id]:
+                    value = _plain(each.value)
+                    found[each.id] = [(task.name, value if isinstance(value, dict) else {"question": value})]
+        return {key: calls for key, calls in found.items() if calls}
+
+    async def _approved(self, state: StateSnapshot) -> Any:
+        """Wait for the approvers, and return the input that resumes the graph with their decisions."""
+        paused = await self._paused_calls(state)
+        self._note(paused=_id_of(state))
+        calls = [call for each in paused.values() for call in each]
+        reasons = iter(await decide(self._turn, calls, {}, self._store))
+        self._has_acted = True
+        values = {each.id: each.value for each in state.interrupts}
+        resume = {key: _response(values.get(key), [next(reasons) for _ in each]) for key, each in paused.items()}
+        return Command(resume=resume) if state.interrupts else None
+
+    # -- the output ------------------------------------------------------------------------------------------------
+
+    async def _stream(self, given: Any) -> None:
+        """Run the graph, and send the text of one model call at a time."""
+        durability = {"durability": "sync"} if self._saver or self._turn.durable else {}
+        options = {**durability, **self._options, "stream_mode": "messages", "subgraphs": True}
+        waiting: dict[int, _Text] = {}  # each model call has its own metadata
+        async with aclosing(self._graph.astream(given, self._config, **options)) as events:
+            async for _, (message, metadata) in events:
+                if not (isinstance(message, AIMessage) and self._is_streamed(metadata)):
+                    continue
+                if message.text or id(metadata) in waiting:
+                    text = waiting.setdefault(id(metadata), _Text(metadata))
+                    text.unsent += str(message.text)
+                    text.is_complete = not isinstance(message, AIMessageChunk) or message.chunk_position == "last"
+                    await self._send(waiting, everything=False)
+        await self._send(waiting, everything=True)
+
+    async def _send(self, waiting: dict[int, _Text], *, everything: bool) -> None:
+        for key, text in list(waiting.items()):
+            unsent, text.unsent = text.unsent, ""
+            self._sent += unsent
+            await self._turn.say(unsent)
+            if not (text.is_complete or everything):
+                return
+            del waiting[key]
+
+    def _is_streamed(self, metadata: Mapping[str, Any]) -> bool:
+        path = [each.partition(":")[0] for each in metadata.get("langgraph_checkpoint_ns", "").split("|")]
+        nodes = self._graph.nodes
+        if self._hosted.stream_nodes is not None:
+            return self._turn.streams and not self._hosted.stream_nodes.isdisjoint(path)
+        in_tool = isinstance(getattr(nodes.get(path[0]), "bound", None), ToolNode)
+        return self._turn.streams and not in_tool and "generate_structured_response" not in nodes
+
+    async def _output(self, state: StateSnapshot) -> str:
+        if state.interrupts:
+            return whole_text_of(_plain(state.interrupts[0].value))
+        if state.next:
+            return f"The graph has paused before {', '.join(state.next)}. Send a message to continue."
+        if self._hosted.to_answer:
+            answer = await _called(self._hosted.to_answer, state.values)
+            return str(answer.text) if isinstance(answer, AIMessage) else whole_text_of(answer)
+        if (output := _values(state).get(OUTPUT)) is not None:
+            return whole_text_of(output)
+        return "".join(str(each.text) for each in messages_in(state.values)[-1:] if each.type != "human")
+
+    # -- the session -----------------------------------------------------------------------------------------------
+
+    def _note(self, **values: Any) -> None:
+        progress = self._history.progress
+        progress |= values
+        for name in values:
+            if not progress[name]:
+                del progress[name]
+
+    async def _store(self, *, finished: bool = False) -> None:
+        """Store the checkpoints and the progress, with the calls whose results are not among the messages yet."""
+        ran: dict[str, Any] = {}
+        if self._calls.ran and not finished:
+            messages = messages_in((await self._graph.aget_state((await self._state()).config)).values)
+            known = {getattr(each, "tool_call_id", "") for each in messages}
+            ran = {key: _plain(call) for key, call in list(self._calls.ran.items()) if key not in known}
+        self._note(ran=ran)
+        await (self._saver.store(without=[OUTPUT] * finished) if self._saver else self._history.store_progress())
+
+    async def _after_write(self) -> None:
+        if self._turn.durable or self._has_acted or self._calls.ran:
+            with suppress(SessionFull):  # a step may briefly hold a large value twice
+                await self._store()
+
+    async def _store_failure(self, before: StateSnapshot, error: BaseException) -> None:
+        """Keep a run that has called tools or was cut off. Any other failed run leaves the session as it was."""
+        if "pause" in self._history.progress:  # the stored pause continues when the caller repeats the question
+            return
+        state = await self._state()
+        earlier = {getattr(each, "tool_call_id", "") for each in messages_in(before.values)}
+        has_results = any(
+            each.type == "tool" and each.tool_call_id not in earlier for each in cast("Any", messages_in(state.values))
+        )
+        text = self._sent if isinstance(error, AnswerCutOff) else ""
+        if self._has_acted or self._calls.ran or has_results or text:
+            self._note(paused="", answer=text)
+            await self._store()
+        else:
+            await self._history.restore()
+
+
+@dataclass(slots=True)
+class _Text:
+    """The text of one model call that waits to be sent. The metadata is kept, so that its id is not reused."""
+
+    metadata: object
+    unsent: str = ""
+    is_complete: bool = False
+
+
+def _requested_calls(value: Any) -> list[PausedCall]:
+    """Return the calls in an interrupt of LangChain's approval middleware, in either of its two forms."""
+    match value:
+        case {"action_requests": [*actions], "review_configs": _}:
+            return [(each["name"], _plain(each["args"])) for each in actions]
+        case {"type": "tool_approval", "name": str(name), "args": arguments}:
+            return [(name, _plain(arguments))]
+        case _:
+            return []
+
+
+def _response(value: Any, reasons: list[str]) -> Any:
+    """Return the value that resumes an interrupt. Raises `Refused` if the graph has no known way to handle a denial."""
+    decisions = [{"type": "reject", "message": reason} if reason else {"type": "approve"} for reason in reasons]
+    if not _requested_calls(value):
+        if any(reasons):  # the graph may ignore the value of its interrupt
+            raise Refused(next(filter(None, reasons)))
+        return True
+    return {"decisions": decisions} if "action_requests" in value else decisions[0]
+
+
+def _open_calls(state: StateSnapshot) -> Iterator[PausedCall]:
+    yield from ((call["name"], _plain(call["args"])) for call in open_calls(messages_in(state.values)))
+    for task in state.tasks:
+        if isinstance(task.state, StateSnapshot):
+            yield from _open_calls(task.state)
+
+
+def _is_open(state: StateSnapshot) -> bool:
+    """Return whether a finished run has left no answer among the messages."""
+    return not state.next and any(each.type != "ai" for each in messages_in(state.values)[-1:])
+
+
+def _id_of(state: StateSnapshot) -> str:
+    return state.config.get("configurable", {}).get("checkpoint_id") or ""
+
+
+def _values(state: StateSnapshot) -> Mapping[str, Any]:
+    return cast("Any", state.values) if isinstance(state.values, Mapping) else {}
+
+
+def _plain(value: object) -> Any:
+    return to_jsonable_python(value, fallback=str, bytes_mode="base64")
+
+
+def _is_json(text: str) -> bool:
+    with suppress(ValueError):
+        json.loads(text)
+        return True
+    return False
+
+
+async def _called(function: Callable[[Any], Any], argument: object) -> Any:
+    result = function(argument)
+    return await result if isawaitable(result) else result

@@ -1,0 +1,94 @@
+# pyright: reportPrivateUsage=false
+"""Turns the pause of a framework into approvals, and stores the pause so that any process can continue the run.
+
+The text of an `Ask` never decides anything here. An `Ask` that repeats the paused question makes the run wait for the
+approvers again. Any other `Ask` abandons the run, whose calls are then never made.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from hashlib import sha256
+from typing import Any
+
+from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
+from ...messaging._serialization import clip
+from ..tools._tool_call_approval import ApprovalRule, wait_for
+from ._turn import HostedTurn
+
+UNDECIDED = "No result: the turn ended before this call was approved and had finished."
+
+PausedCall = tuple[str, Mapping[str, Any]]
+"""The name and the arguments of a call, which the approver's signature covers."""
+
+
+def stored_pause(turn: HostedTurn) -> dict[str, Any] | None:
+    """Return the data of the stored pause if the turn repeats its question. Otherwise forget the pause."""
+    progress = turn._history.progress
+    if "pause" in progress and progress["pause"]["question"] == _digest(turn):
+        return progress["pause"]["data"]
+    progress.pop("pause", None)
+    return None
+
+
+async def decide(
+    turn: HostedTurn,
+    calls: Sequence[PausedCall],
+    data: dict[str, Any],
+    store: Callable[[], Awaitable[None]] | None,
+) -> list[str]:
+    """Wait for the approvers. Return an empty string for each approved call, and the reason for each other call.
+
+    Args:
+        turn: The turn.
+        calls: The calls that wait.
+        data: The JSON values from which the adapter can continue the run.
+        store: Stores the history together with its progress. It is None if the journal of a durable turn has the run.
+
+    Raises:
+        ConfigurationError: The agent has no approvers.
+    """
+    if not turn._approval:
+        raise ConfigurationError(
+            f"the agent has paused, because {calls[0][0]!r} needs a person's approval. Say who may sign with "
+            'Hosted(..., approval="NAME"), and add an Approvals agent to the node'
+        )
+    if store is None:
+        return [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
+    history, asked = turn._history, sha256(ascii((turn.ctx.origin, list(calls))).encode()).hexdigest()
+    earlier = history.progress.get("pause", {})
+    decided: dict[str, str] = earlier["decided"] if earlier.get("calls") == asked else {}
+    history.progress["pause"] = {"question": _digest(turn), "data": data, "calls": asked, "decided": decided}
+    await store()
+
+    async def wait(number: int) -> None:
+        decided[str(number)] = await _decision(turn, calls[number])
+        if len(decided) < len(calls):  # the desk gives each answer only once
+            await history.store_progress()
+
+    tasks = [asyncio.create_task(wait(number)) for number in range(len(calls)) if str(number) not in decided]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    reasons = [decided.pop(str(number)) for number in range(len(calls))]
+    if len(calls) > 1:  # after a crash during the calls, they need new approvals
+        await history.store_progress()
+    del history.progress["pause"]
+    return reasons
+
+
+async def _decision(turn: HostedTurn, call: PausedCall) -> str:
+    try:
+        await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx))
+    except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
+        return f"{call[0]} was not called: {clip(said(error), 2000)}"
+    return ""
+
+
+def _digest(turn: HostedTurn) -> str:
+    return sha256(b"".join([turn.text.encode("utf-8", "replace"), *(each.data for each in turn.images)])).hexdigest()

@@ -1,0 +1,217 @@
+# pyright: reportPrivateUsage=false
+"""Charges, fits and streams the model requests of Pydantic AI.
+
+Pydantic AI has no hook that reaches an agent which a tool runs. `Agent.iter`, through which every run starts, is
+therefore wrapped. The wrapper does nothing outside of a hosted turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from functools import wraps
+from typing import Any
+
+from pydantic_ai import Agent, RunContext
+from pydantic_ai import messages as native
+from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
+from pydantic_ai.models import CompletedStreamedResponse, Model, ModelRequestContext, ModelRequestParameters
+from pydantic_ai.models.wrapper import WrapperModel
+from pydantic_ai.settings import ModelSettings
+
+from ...errors import AnswerCutOff
+from .._chat_types import Said, bytes_of
+from ._calls import ModelCall
+from ._pydantic_messages import FORMAT, MESSAGES, Messages, merged, separated
+from ._request_fitting import RequestFitter
+from ._turn import CURRENT, HostedTurn
+
+
+@dataclass
+class Charging(AbstractCapability[Any]):
+    """Charges the model requests of a run to the budgets of a turn."""
+
+    turn: HostedTurn
+
+    def get_ordering(self) -> CapabilityOrdering:
+        return CapabilityOrdering(position="innermost")
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        return replace(request_context, model=ChargedModel(request_context.model, self.turn))
+
+
+class ChargedModel(WrapperModel):
+    """Charges each request. It works in any thread, because a synchronous tool may run an agent with `run_sync`."""
+
+    def __init__(self, wrapped: Model, turn: HostedTurn) -> None:
+        super().__init__(wrapped)
+        self._turn = turn
+
+    async def request(
+        self,
+        messages: list[native.ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+    ) -> native.ModelResponse:
+        settings, parameters = model_settings or {}, model_request_parameters
+        parts = [part for message in MESSAGES.dump_python(messages, mode="json") for part in message["parts"]]
+        contents = [[part.get(key) for key in ("content", "args", "tool_name", "tool_call_id")] for part in parts]
+        tools = [(each.name, each.description, each.parameters_json_schema) for each in parameters.tool_defs.values()]
+        fixed = f"{tools}{[each.content for each in parameters.instruction_parts or ()]}{parameters.output_object}"
+        own = (self.settings or {}) | settings
+        call = self._turn.model_call(f"{contents}{fixed}", own.get("max_tokens"), self.model_name)
+
+        async def attempt(fitted: Messages) -> native.ModelResponse:
+            limited: ModelSettings = {**settings, "max_tokens": call.longest} if call.longest else settings
+            return await self._send(call, merged(fitted), limited, parameters)
+
+        async with call if self._turn._in_loop() else self._from_thread(call):
+            fitter = RequestFitter(self._turn._fitting, FORMAT, call, separated(messages), bytes_of(fixed))
+            response = await fitter.send(attempt)
+            usage = response.usage
+            call._billed({**usage.details, "input_tokens": usage.input_tokens, "output_tokens": usage.output_tokens})
+            self._check(call, response)
+        calls = {(each.tool_call_id, each.tool_name, str(each.args)): each for each in response.tool_calls}
+        if len(calls) < len(response.tool_calls):  # some servers stream one call twice
+            rest = [part for part in response.parts if not isinstance(part, native.ToolCallPart)]
+            response = replace(response, parts=[*rest, *calls.values()])
+        return response
+
+    @asynccontextmanager
+    async def request_stream(
+        self,
+        messages: list[native.ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+        run_context: RunContext[Any] | None = None,
+    ) -> AsyncGenerator[CompletedStreamedResponse]:
+        response = await self.request(messages, model_settings, model_request_parameters)
+        yield CompletedStreamedResponse(response, model_request_parameters=model_request_parameters, replay_events=True)
+
+    @asynccontextmanager
+    async def _from_thread(self, call: ModelCall) -> AsyncGenerator[None]:
+        await asyncio.wrap_future(self._turn.begin(call, call))
+        try:
+            yield
+        except BaseException as error:
+            self._turn.end(call, error)
+            raise
+        self._turn.end(call)
+
+    async def _send(
+        self, call: ModelCall, messages: list[native.ModelMessage], settings: ModelSettings, parameters: Any
+    ) -> native.ModelResponse:
+        response = await self.wrapped.request(messages, settings, parameters)
+        call.count(bytes_of(f"{response.text or ''}{response.tool_calls}"))
+        return response
+
+    def _check(self, call: ModelCall, response: native.ModelResponse) -> None:
+        """An inner agent deals with incomplete answers as it does on its own, unless agentbus has set the limit."""
+        if response.finish_reason != "stop":
+            call.check_length()
+
+
+class AnsweringModel(ChargedModel):
+    """The model of the hosted agent itself. Each request is a step, and its text is streamed to the caller.
+
+    Attributes:
+        cut_text: The text of an answer that has reached a length limit.
+    """
+
+    def __init__(self, wrapped: Model, turn: HostedTurn, streams: bool) -> None:
+        super().__init__(wrapped, turn)
+        self.cut_text = ""
+        self._streams = streams
+        turn._fitting.ask = self._ask
+
+    async def request(
+        self,
+        messages: list[native.ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+    ) -> native.ModelResponse:
+        outcomes: list[native.ModelResponse | Exception] = []
+        charged = super().request
+
+        async def ask() -> str | None:
+            try:
+                response = await charged(messages, model_settings, model_request_parameters)
+            except Exception as error:
+                outcomes.append(error)
+                return None
+            outcomes.append(response)
+            return MESSAGES.dump_json([response]).decode()
+
+        # A replay skips the failed attempts, because it cannot restore their exceptions for the framework's retries.
+        while (stored := await self._turn.step("ask the model", ask, again="\n\n")) is None and not outcomes:
+            pass
+        outcome = outcomes[0] if outcomes else MESSAGES.validate_json(str(stored))[0]
+        if isinstance(outcome, Exception):
+            raise outcome
+        assert isinstance(outcome, native.ModelResponse)
+        if not outcomes:
+            self._turn._costs.tokens += outcome.usage.total_tokens
+        return outcome
+
+    async def _ask(self, text: str) -> str:
+        question = [FORMAT.plain(Said("user", text))]
+        return (
+            await ChargedModel(self.wrapped, self._turn).request(question, None, ModelRequestParameters())
+        ).text or ""
+
+    def _check(self, call: ModelCall, response: native.ModelResponse) -> None:
+        text, raw = response.text or "", (response.provider_details or {}).get("finish_reason")
+        try:
+            if error := call._incomplete(response.finish_reason, text) or call._incomplete(raw, text):
+                raise error
+            super()._check(call, response)
+        except AnswerCutOff:
+            self.cut_text = text
+            raise
+
+    async def _send(
+        self, call: ModelCall, messages: list[native.ModelMessage], settings: ModelSettings, parameters: Any
+    ) -> native.ModelResponse:
+        own = type(self.wrapped).request_stream is not Model.request_stream
+        if not own or getattr(self.wrapped, "stream_function", True) is None:
+            response = await self.wrapped.request(messages, settings, parameters)
+            await self._received(call, response.text or "", str(response.tool_calls))
+            return response
+        async with self.wrapped.request_stream(messages, settings, parameters) as stream:
+            async for event in stream:
+                match event:
+                    case native.PartStartEvent(part=native.TextPart(content=text)):
+                        await self._received(call, text)
+                    case native.PartDeltaEvent(delta=native.TextPartDelta(content_delta=text)):
+                        await self._received(call, text)
+                    case native.PartStartEvent(part=part):
+                        await self._received(call, "", str(getattr(part, "args", getattr(part, "content", ""))))
+                    case native.PartDeltaEvent(delta=delta):
+                        unseen = getattr(delta, "args_delta", getattr(delta, "content_delta", ""))
+                        await self._received(call, "", str(unseen))
+                    case _:
+                        pass
+        return stream.get()
+
+    async def _received(self, call: ModelCall, text: str, unseen: str = "") -> None:
+        call.count(bytes_of(text + unseen))
+        if self._streams:
+            await self._turn.say(text)
+
+
+def _charge_inner_runs(start: Any) -> Any:
+    @wraps(start)
+    def charged(*args: Any, **kwargs: Any) -> Any:
+        turn, capabilities = CURRENT.get(), list[Any](kwargs.get("capabilities") or ())
+        if turn and turn._charges_inner_runs and not any(isinstance(each, Charging) for each in capabilities):
+            kwargs["capabilities"] = [*capabilities, Charging(turn)]
+        return start(*args, **kwargs)
+
+    return charged
+
+
+Agent.iter = _charge_inner_runs(Agent.iter)  # pyright: ignore[reportUnknownMemberType]

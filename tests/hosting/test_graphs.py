@@ -1,0 +1,348 @@
+"""The checkpointer, the store, the interrupts and the streams of hosted graphs."""
+
+import asyncio
+import warnings
+from base64 import b64encode
+from dataclasses import dataclass
+from typing import ClassVar, TypedDict
+
+import pytest
+from langchain_core.callbacks import BaseCallbackHandler
+from langchain_core.language_models import FakeListChatModel
+from langchain_core.messages import AIMessage
+from langgraph.checkpoint.conformance import checkpointer_test, validate
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import create_react_agent
+from langgraph.store.memory import InMemoryStore
+from langgraph.types import interrupt
+
+from agentbus import Agent, Node, rpc
+from agentbus.conversations import Ask, Attachment, Budget, Hosted, Part, delete_session, list_sessions, session
+from agentbus.conversations.hosting._history import NativeHistory
+from agentbus.conversations.hosting._langgraph_checkpointer import SessionCheckpointer
+from agentbus.conversations.sessions import read_session
+from agentbus.conversations.sessions._codec import encode
+from agentbus.errors import AgentBusError, DefinitionError
+from agentbus.security.approvals import Approvals
+from tests.security.approvals.world import ANNA, waiting
+from tests.security.approvals.world import say as decide
+
+from .frameworks import say
+
+URL = "memory://graphs"
+
+
+@pytest.fixture
+async def node():
+    async with Node(URL, agents=[Approvals([ANNA.public])]) as made:
+        yield made
+
+
+def chain(*nodes, state=MessagesState, **options):
+    return StateGraph(state).add_sequence(nodes).add_edge(START, nodes[0].__name__).compile(**options)
+
+
+def answer(text):
+    return {"messages": [AIMessage(text)]}
+
+
+def count(state):
+    return answer(f"I see {len(state['messages'])}")
+
+
+async def host(node, graph, kind=Hosted, **options):
+    await node.add(kind(graph, name="support", **options))
+
+
+async def request(node, text, **fields):
+    return (await node.request(Ask(text=text, session="anna", **fields), Part, to="support", timeout_s=60)).text
+
+
+async def size(node):
+    return (await list_sessions(node.transport, node.subjects.realm))[0].size
+
+
+class Small(Hosted):
+    session_limit = 16_000
+    store_limit = 1000
+
+
+class Forgetful(SessionCheckpointer):
+    """Stores every checkpoint, so that the test can make it forget all that is not in the storage."""
+
+    def _kept(self):
+        return reversed(list(self.list(None)))
+
+
+@pytest.mark.parametrize("kind", [SessionCheckpointer, Forgetful])
+async def test_the_checkpointer_passes_the_conformance_suite(node, kind):
+    reports = []
+
+    class Suite(Agent):
+        @rpc(Ask, Part)
+        async def check(self, ask, ctx):
+            @checkpointer_test(name="agentbus")
+            async def checkpointer():
+                async def write():
+                    await saver.store()
+                    said = await read_session(ctx.transport, ctx.realm, ctx.me, opened.name)
+                    assert encode(said) == encode(opened.said)
+                    if kind is Forgetful:
+                        for table in (saver.storage, saver.writes, saver.blobs):
+                            table.clear()
+                        saver._history = NativeHistory(opened, "LangGraph", 1 << 20)
+                        saver.load(*saver._history.read())
+
+                async with session(ctx, "") as opened:
+                    serializer = JsonPlusSerializer(pickle_fallback=False, allowed_msgpack_modules=[])
+                    saver = kind(NativeHistory(opened, "LangGraph", 1 << 20), serializer, (), write)
+                    yield saver
+
+            reports.append(await validate(checkpointer))
+            return Part()
+
+    await node.add(Suite())
+    await node.request(Ask(), Part, to="suite", timeout_s=120)
+    assert [failure for result in reports[0].results.values() for failure in result.failures] == []
+    assert reports[0].passed_all_base()
+
+
+async def test_the_prebuilt_agent_is_accepted(node):
+    with warnings.catch_warnings(action="ignore"):
+        await host(node, create_react_agent(FakeListChatModel(responses=["first", "second"]), []))
+    assert [await say(node, text) for text in "ab"] == ["first", "second"]
+
+
+async def test_a_subgraph_keeps_its_own_history_within_the_limit_until_the_session_is_deleted(node):
+    specialist = chain(count, checkpointer=True)
+
+    async def consult(state):
+        return {"messages": (await specialist.ainvoke({"messages": state["messages"][-1:]}))["messages"][-1:]}
+
+    await host(node, chain(consult), Small)
+    assert [await say(node, text) for text in "abc"] == ["I see 1", "I see 3", "I see 5"]
+    for _ in range(8):
+        await say(node, "x" * 1500)
+        assert await size(node) <= Small.session_limit
+    await delete_session(node.transport, node.subjects.realm, "support", "anna")
+    assert await say(node, "a") == "I see 1"
+
+
+class Topic(TypedDict):
+    topic: object
+    result: str
+
+
+async def test_a_graph_without_messages_is_hosted_with_two_functions_and_a_limit(node):
+    def write(state):
+        return {"result": state.get("result", "") + state["topic"]}
+
+    options = {"to_input": lambda ask: {"topic": ask.text}, "to_answer": lambda state: state["result"][:5]}
+    await host(node, chain(write, state=Topic), Small, **options)
+    assert [await say(node, text) for text in "ab"] == ["a", "ab"]
+    with pytest.raises(AgentBusError, match="Keep less data in the state"):
+        await say(node, "x" * 9000)
+    assert await request(node, "c") == "abc"
+
+
+@dataclass
+class Unlisted:
+    number: int
+
+
+async def test_a_class_that_the_state_does_not_name_is_not_created_from_storage(node):
+    def look(state):
+        return {"result": type(state.get("topic")).__name__, "topic": Unlisted(1)}
+
+    await host(node, chain(look, state=Topic), to_input=lambda ask: {"result": ""}, to_answer=lambda s: s["result"])
+    assert [await say(node, "") for _ in range(2)] == ["NoneType", "dict"]
+
+
+async def test_the_graphs_own_checkpointer_can_be_kept(node):
+    graph = chain(count, checkpointer=InMemorySaver())
+    await graph.ainvoke({"messages": ["earlier"]}, {"configurable": {"thread_id": "anna"}})
+    await host(node, graph, own_checkpointer=True)
+    assert await say(node, "a") == "I see 3"
+    assert await request(node, "a", history=Ask.History()) == "I see 1"
+    assert len(graph.get_state({"configurable": {"thread_id": "anna"}}).values["messages"]) == 4
+
+
+def remember(state, runtime):
+    key, _, text = state["messages"][-1].text.partition("=")
+    runtime.store.put(("memories", "Zoë *"), key, {"text": text} if text else None)
+    return answer(",".join(each.key for each in runtime.store.search(("memories",))))
+
+
+async def test_a_graph_without_a_store_gets_one_that_sessions_and_processes_share(node):
+    async with Node(URL) as first:
+        await host(first, chain(remember), Small)
+        assert await say(node, "tea=green") == "tea"
+    await host(node, chain(remember), Small)
+    assert await say(node, "rum=dark", "bert") == "tea,rum"
+    with pytest.raises(AgentBusError, match="store_limit"):
+        await say(node, "gin=" + "x" * 300)
+    assert await say(node, "tea=") == "rum"
+    assert await say(node, "gin=" + "x" * 300) == "rum,gin"
+
+
+async def test_a_graphs_own_store_stays(node):
+    await host(node, chain(remember, store=(store := InMemoryStore())))
+    await say(node, "tea=green")
+    assert [each.key for each in store.search(())] == ["tea"]
+
+
+def book(state):
+    return answer(f"{interrupt('Which city?')} for {interrupt({'ask': 'nights'}, response_schema=int) + 0}")
+
+
+@pytest.mark.parametrize("own", [False, True])
+async def test_an_interrupt_ends_the_turn_and_the_next_ask_resumes_it_on_any_node(node, own):
+    graph, image = chain(book, checkpointer=InMemorySaver()), Attachment(media_type="image/png", data=b"x" * 50_000)
+    async with Node(URL) as first:
+        await host(first, graph, Small, own_checkpointer=own)
+        assert await say(node, "book", attachments=[image]) == "Which city?"
+    await host(node, graph, Small, own_checkpointer=own)
+    assert await request(node, "Oslo") == '{"ask":"nights"}'
+    with pytest.raises(AgentBusError):
+        await say(node, "many")
+    assert [await say(node, text) for text in ("3", "book")] == ["Oslo for 3", "Which city?"]
+
+
+async def test_the_image_of_a_paused_subgraph_does_not_count_against_the_limit(node):
+    def inner(state):
+        interrupt("Sure?")
+        return answer(str(b64encode(b"x" * 50_000).decode() in str(state["messages"][0].content)))
+
+    await host(
+        node, StateGraph(MessagesState).add_node("inner", chain(inner)).add_edge(START, "inner").compile(), Small
+    )
+    await say(node, "look", attachments=[Attachment(media_type="image/png", data=b"x" * 50_000)])
+    assert await say(node, "yes") == "True"
+
+
+async def test_a_breakpoint_ends_the_turn_and_the_next_ask_updates_the_state(node):
+    await host(node, chain(count, interrupt_before=["count"]))
+    assert await say(node, "a") == "The graph has paused before count. Send a message to continue."
+    assert await say(node, "b") == "I see 2"
+
+
+@pytest.mark.parametrize("static", [False, True])
+async def test_every_interrupt_can_go_to_the_approvers(node, static):
+    def pay(state):
+        return answer(f"paid {static or interrupt({'cents': 500})}")
+
+    graph = chain(pay, interrupt_before=["pay"] * static)
+    await host(node, graph, approval="spending", approve_interrupts=True)
+    for approved in (False, True):
+        async with node.stream(Ask(text="pay", session="anna"), Part, to="support", timeout_s=60) as parts:
+            assert (await anext(parts)).waits_for == "spending"
+            ((where, call),) = await waiting(node, desks=1)
+            assert (call.behavior, b"500" in call.payload) == ("pay", not static)
+            await decide(node, where, call, approved=approved, desks=1)
+            if approved:
+                assert (await anext(parts)).text == "paid True"
+            else:
+                with pytest.raises(AgentBusError, match="pay was not called"):
+                    await anext(parts)
+
+
+@pytest.mark.parametrize("own", [False, True])
+async def test_a_durable_graph_continues_from_its_last_checkpoint(node, own):
+    started, calls = asyncio.Event(), []
+
+    async def quick(state):
+        calls.append("quick")
+        return answer("One.")
+
+    async def slow(state):
+        calls.append("slow")
+        if not started.is_set():
+            started.set()
+            await asyncio.Event().wait()
+        return count(state)
+
+    graph = chain(quick, slow, checkpointer=InMemorySaver())
+    async with Node(URL, drain_s=0.01) as first:
+        await host(first, graph, durable=True, own_checkpointer=own)
+        turn = asyncio.create_task(request(node, "go"))
+        await asyncio.wait_for(started.wait(), 60)
+    await host(node, graph, durable=True, own_checkpointer=own)
+    assert (await turn, calls) == ("I see 2", ["quick", "slow", "slow"])
+    assert await request(node, "again") == "I see 5"
+
+
+class Noted(MessagesState):
+    note: str
+
+
+async def chat(state):
+    return {"messages": [await FakeListChatModel(responses=["Monday."], sleep=0).ainvoke("")]}
+
+
+async def note(state):
+    return {"note": (await FakeListChatModel(responses=["Impatient."], sleep=0).ainvoke("")).text}
+
+
+@pytest.mark.parametrize(("nodes", "streamed"), [(None, "Monday.Impatient."), (["chat"], "Monday."), ([], "Monday.")])
+async def test_the_answer_arrives_once_and_only_the_named_nodes_stream(node, nodes, streamed):
+    await host(node, chain(chat, note, state=Noted), stream_nodes=nodes)
+    assert (await request(node, "When?"), await say(node, "When?")) == ("Monday.", streamed)
+
+
+async def test_parallel_model_calls_are_streamed_one_after_the_other(node):
+    await host(
+        node, StateGraph(Noted).add_node(chat).add_node(note).add_edge(START, "chat").add_edge(START, "note").compile()
+    )
+    assert await say(node, "When?") in ("Monday.Impatient.", "Impatient.Monday.")
+
+
+async def test_a_budget_works_with_a_model_that_retries_and_refuses_a_blocking_call(node):
+    model = FakeListChatModel(responses=["fine"]).with_retry(stop_after_attempt=1)
+
+    async def retrying(state):
+        is_blocking = state["messages"][-1].text == "block"
+        return {"messages": [model.invoke("") if is_blocking else await model.ainvoke("")]}
+
+    await host(node, chain(retrying), budget=Budget("all", calls=1000))
+    assert {await say(node, "hi", str(number)) for number in range(12)} == {"fine"}
+    with pytest.raises(AgentBusError, match="ainvoke"):
+        await say(node, "block")
+
+
+async def test_the_users_callbacks_and_configuration_are_merged_and_not_stored(node):
+    seen = []
+
+    class Watcher(BaseCallbackHandler):
+        def __init__(self, name):
+            self.name = name
+
+        def on_chat_model_start(self, *args, **kwargs):
+            seen.append(self.name)
+
+    class Configured(Hosted):
+        run_options: ClassVar = {"config": {"callbacks": [Watcher("options")], "configurable": {"key": "top-secret"}}}
+
+    async def keyed(state, config):
+        seen.append(config["configurable"]["key"])
+        return await chat(state)
+
+    graph = chain(keyed).with_config(callbacks=[Watcher("graph")])
+    await host(node, graph, Configured, deps=lambda ask, ctx: {"configurable": {}, "callbacks": [Watcher("deps")]})
+    await say(node, "hi")
+    assert sorted(seen) == ["deps", "graph", "options", "top-secret"]
+
+
+def test_bad_options_are_refused_with_a_remedy():
+    for options, text in [
+        ({"stream_nodes": ["chart"]}, r"Choose from \['chat'\]"),
+        ({"stream_nodes": "chat"}, "not a list"),
+        ({"own_checkpointer": True}, "has none"),
+        ({"approve_interrupts": True}, "needs approvers"),
+        ({"to_input": {}}, "not a function"),
+        ({"keep_handoffs": True}, "only with the OpenAI Agents SDK"),
+        ({"overflow": "forget"}, "drop_oldest"),
+    ]:
+        with pytest.raises(DefinitionError, match=text):
+            Hosted(chain(chat), **options)

@@ -1,0 +1,160 @@
+"""The pause of each framework becomes an approval."""
+
+import asyncio
+
+import agents
+import pydantic_ai
+import pytest
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
+from langgraph.graph import START, MessagesState, StateGraph
+
+from agentbus import Node
+from agentbus.conversations import Ask, Hosted, Part, ScriptedServer
+from agentbus.errors import AgentBusError
+from agentbus.security.approvals import Approvals
+from tests.security.approvals.world import ANNA, waiting
+from tests.security.approvals.world import say as decide
+
+from .frameworks import FRAMEWORKS, client_of, model_of, say
+
+every_pause = pytest.mark.parametrize("framework", [*FRAMEWORKS, "langgraph per call", "langgraph subgraph"])
+URL = "memory://pauses"
+
+
+def script(messages, tools):
+    last = messages[-1]
+    if last["role"] == "tool":
+        return " / ".join(each["content"] for each in messages if each["role"] == "tool")
+    if not last["content"].startswith("pay"):
+        return "fine"
+    return [{"name": "pay", "arguments": {"cents": int(word)}} for word in last["content"].split()[1:]]
+
+
+class World:
+    def __init__(self, framework, client, node, server):
+        self.framework, self.client, self.node, self.server, self.paid = framework, client, node, server, []
+
+    def agent(self):
+        async def pay(cents: int) -> str:
+            """Pays."""
+            self.paid.append(cents)
+            return f"paid {cents}"
+
+        model = model_of(self.framework, self.client)
+        if self.framework == "pydantic-ai":
+            tools = [pydantic_ai.Tool(pay, requires_approval=True)]
+            return pydantic_ai.Agent(model, tools=tools, output_type=[str, pydantic_ai.DeferredToolRequests])
+        if self.framework == "openai-agents":
+            return agents.Agent(name="any", model=model, tools=[agents.function_tool(pay, needs_approval=True)])
+        mode = "per_call" if self.framework == "langgraph per call" else "batched"
+        graph = create_agent(model, [pay], middleware=[HumanInTheLoopMiddleware({"pay": True}, interrupt_mode=mode)])
+        if self.framework == "langgraph subgraph":
+            return StateGraph(MessagesState).add_node("inner", graph).add_edge(START, "inner").compile()
+        return graph
+
+    def process(self, **options):
+        options = {"name": "support", "approval": "spending", "deps": lambda ask, ctx: {"key": object()}} | options
+        hosted = Hosted(self.agent(), **options)
+        return Node(URL, name="host", agents=[Approvals([ANNA.public]), hosted], drain_s=0.01)
+
+    async def paused(self, text, count=1):
+        """Start a turn, and return its task when `count` approvals wait."""
+        asked = asyncio.Semaphore(0)
+
+        async def turn():
+            words = []
+            async with self.node.stream(Ask(text=text, session="anna"), Part, to="support", timeout_s=60) as answer:
+                async for part in answer:
+                    words.append(part.text)
+                    if part.waits_for == "spending" and part.question_id:
+                        asked.release()
+            return "".join(words)
+
+        task = asyncio.create_task(turn())
+        task.add_done_callback(lambda _: asked.release())
+        for _ in range(count):
+            await asked.acquire()
+            assert not task.done(), task.result()
+        return task
+
+    async def sign(self, cents, approved=True):
+        found = []
+        while not found:  # a new process asks again soon
+            found = await waiting(self.node, desks=1)
+        ((where, call),) = [each for each in found if str(cents).encode() in each[1].payload]
+        assert call.behavior == "pay"
+        await decide(self.node, where, call, approved=approved, desks=1)
+
+
+@pytest.fixture
+async def world(framework):
+    async with ScriptedServer(script, strict=True) as server, client_of(server.url) as client, Node(URL) as node:
+        yield World(framework, client, node, server)
+    assert not server.refused
+
+
+@every_pause
+async def test_each_paused_call_runs_only_if_it_is_signed(world):
+    async with world.process():
+        turn = await world.paused("pay 500 700", 2)
+        await world.sign(700, approved=False)
+        assert world.paid == []
+        await world.sign(500)
+        answer = await turn
+        assert ("paid 500" in answer, "pay was not called" in answer, world.paid) == (True, True, [500])
+        assert await say(world.node, "thanks") == "fine"
+
+
+@every_pause
+async def test_a_repeated_ask_continues_the_stored_pause_in_a_new_process(world):
+    async with world.process():
+        await say(world.node, "hello")
+        turn = await world.paused("pay 500")
+        turn.cancel()
+    async with world.process():
+        turn = await world.paused("pay 500")
+        assert world.paid == []
+        await world.sign(500)
+        assert (await turn, world.paid, len(world.server.requests)) == ("paid 500", [500], 3)
+    assert [each["role"] for each in world.server.requests[-1]["messages"]] == ["user", "assistant"] * 2 + ["tool"]
+
+
+@every_pause
+@pytest.mark.parametrize("text", ["yes", '{"decisions": [{"type": "approve"}]}'])
+async def test_another_ask_abandons_the_pause_and_never_approves(world, text):
+    async with world.process():
+        (await world.paused("pay 500")).cancel()
+        assert (await say(world.node, text), world.paid) == ("fine", [])
+
+
+@every_pause
+async def test_a_pause_without_approvers_is_an_error(world):
+    async with world.process(approval=None):
+        for _ in range(2):
+            with pytest.raises(AgentBusError, match='approval="NAME"'):
+                await say(world.node, "pay 500")
+        assert (await say(world.node, "yes"), world.paid) == ("fine", [])
+
+
+@pytest.mark.parametrize("framework", ["pydantic-ai", "langgraph", "langgraph subgraph"])
+async def test_a_durable_turn_keeps_waiting_in_a_new_process(world):
+    async with world.process(durable=True):
+        turn = await world.paused("pay 500")
+    async with world.process(durable=True):
+        await world.sign(500)
+        assert ((await turn).strip(), world.paid, len(world.server.requests)) == ("paid 500", [500], 2)
+
+
+@pytest.mark.parametrize("framework", ["pydantic-ai"])
+async def test_a_deferred_call_that_needs_an_outside_result_is_refused(world):
+    async def pay(cents: int) -> str:
+        """Pays."""
+        raise pydantic_ai.CallDeferred
+
+    kinds = [str, pydantic_ai.DeferredToolRequests]
+    world.agent = lambda: pydantic_ai.Agent(model_of("pydantic-ai", world.client), tools=[pay], output_type=kinds)
+    async with world.process():
+        with pytest.raises(AgentBusError, match="needs a result from outside"):
+            await say(world.node, "pay 500")
+        assert await say(world.node, "hi") == "fine"
