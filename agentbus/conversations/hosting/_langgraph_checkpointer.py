@@ -17,7 +17,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
-from typing import Any, cast
+from typing import Any
 
 from langchain_core.messages import BaseMessage, ToolMessage, convert_to_messages, messages_from_dict
 from langchain_core.runnables import RunnableConfig
@@ -99,8 +99,8 @@ class SessionCheckpointer(InMemorySaver):
         stored = self._history.progress.get("checkpoints")
         records: list[dict[str, Any]] = self._decode(stored) if stored else []
         if values and not records:
-            metadata = {"source": "update", "step": 0, "parents": {}}
-            records = [_record(CheckpointTuple(_place(self._thread, ""), empty_checkpoint(), cast("Any", metadata)))]
+            metadata: Any = {"source": "update", "step": 0, "parents": {}}
+            records = [_record(CheckpointTuple(_place(self._thread, ""), empty_checkpoint(), metadata))]
         if root := self._root(records):
             root["checkpoint"]["channel_values"] |= values
             versions = root["checkpoint"]["channel_versions"]

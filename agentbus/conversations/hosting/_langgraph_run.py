@@ -81,7 +81,7 @@ class GraphRun:
             fields = graph.stream_channels_list
             self._saver = SessionCheckpointer(self._history, hosted.serializer, fields, self._after_write)
             changes["checkpointer"] = self._saver
-        turn.history(self._saver.load if self._saver else lambda *_: None)
+        turn.history(self._saver.load if self._saver else lambda messages, state: None)
         self._graph = graph.copy(changes)
         self._options = {"context": turn.deps, **turn.options}
         self._config = self._configuration(self._options.pop("config", None))

@@ -94,7 +94,7 @@ class _Run:
     async def _stream(self, given: Any) -> RunResultStreaming:
         options: dict[str, Any] = {**self._turn.options, "hooks": self._hooks, "run_config": self._config}
         options["context"] = None if isinstance(given, RunState) else self._context()
-        result = self._result = Runner.run_streamed(self._first, given, **options)
+        result = self._result = Runner.run_streamed(self._first, cast("Any", given), **options)
         try:
             try:
                 async with aclosing(cast("AsyncGenerator[Any, None]", result.stream_events())) as events:
