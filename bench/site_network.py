@@ -20,7 +20,7 @@ from typing import Any, Self
 
 from agentbus import Node
 from agentbus.cli._main import parse
-from agentbus.cli.commands._site._status import reaches
+from agentbus._inspection._uplinks import reaches
 from agentbus.security import Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder, Wanted

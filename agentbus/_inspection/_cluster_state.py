@@ -32,12 +32,16 @@ SILENT_S = 15.0
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """A server. Its version is empty if the server did not answer, and its host is known only with identities."""
+    """A server. Its version is empty if the server did not answer, and its host is known only with identities.
+
+    The same holds for the time at which its TLS certificate expires.
+    """
 
     name: str
     online: bool
     version: str = ""
     host: str = ""
+    certificate_expires_s: float | None = None
 
     def __str__(self) -> str:
         return f"{self.name} on {self.host}" if self.host else self.name
@@ -229,6 +233,7 @@ async def _try_addresses(transport: NatsTransport, names: Mapping[str, str], tim
             online=bool(info),
             version=info["version"] if info else "",
             host=urlsplit(url).hostname or "",
+            certificate_expires_s=info["certificate_expires_s"] if info else None,
         )
         for url, info in zip(urls, greetings, strict=True)
     ]

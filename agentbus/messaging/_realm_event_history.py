@@ -16,6 +16,7 @@ import json
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from traceback import StackSummary, walk_tb
 from typing import Any, cast
 
@@ -24,7 +25,7 @@ from ..errors import AgentBusError, said
 from ..transports._interface import Consumption, RestrictedTransport, Transport
 from ..transports._stream_specs import REPLICAS, StoredMessage, StreamLimits, StreamSpec, default
 from ._bus import Bus
-from ._site_placement import locate
+from ._site_placement import locate, site_of
 from ._site_streams import placed_history
 
 HISTORY_BYTES = 32 << 20
@@ -45,6 +46,8 @@ RUNNING_S = 6 * 3600.0
 """Seconds between two ``running`` entries. They replace the ``started`` entry when that expires."""
 RETRY_S = 10.0
 """Seconds until a node whose entries were not stored writes ``running``. The time doubles up to `RUNNING_S`."""
+MAX_NAMES = 50
+"""The number of agents, and of durable names, that a ``started`` entry lists."""
 _PRIVATE = "_agentbus_private"
 
 
@@ -189,11 +192,16 @@ class HistoryWriter:
 
     Attributes:
         replicas: The number of replicas if this node creates the stream.
+        agents, durables: The agents with which the node started, and the agent of each of their durable names.
+        expiries: Returns the dates on which the node will stop working, as JSON objects.
     """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self.replicas: int = REPLICAS
+        self.agents: list[str] = []
+        self.durables: dict[str, str] = {}
+        self.expiries: Callable[[], list[dict[str, Any]]] = list
         self._queue: deque[tuple[str, bytes]] = deque()
         self._repeats: dict[tuple[str, str, str, str, type], _Repeats] = {}
         self._task: asyncio.Task[None] | None = None
@@ -261,7 +269,7 @@ class HistoryWriter:
         if hosting == self._hosting:
             return
         self._hosting = hosting
-        self.add("started" if hosting else "stopped")
+        self.add("started" if hosting else "stopped", details=hosting and self._description())
         self._plan_refresh()
 
     def _plan_refresh(self, after_s: float = RUNNING_S) -> None:
@@ -269,11 +277,23 @@ class HistoryWriter:
             self._refresh.cancel()
         # A realm in memory ends with its process, and a simulation detects deadlocks by the absence of timers.
         if self._hosting and not self._bus.transport.url.startswith("memory:"):
-            self._refresh = self._bus.loop.call_later(after_s, self._still_running, context=self._context)
+            self._refresh = self._bus.loop.call_later(after_s, self.announce, context=self._context)
 
-    def _still_running(self) -> None:
-        self.add("running")
-        self._plan_refresh()
+    def announce(self) -> None:
+        """Write a ``running`` entry, if the node hosts agents."""
+        if self._hosting:
+            self.add("running", details=self._description())
+            self._plan_refresh()
+
+    def _description(self) -> dict[str, Any]:
+        """Return the facts that explain what has happened if the node later disappears."""
+        facts = {
+            "agents": self.agents[:MAX_NAMES],
+            "durables": dict(islice(self.durables.items(), MAX_NAMES)),
+            "site": site_of(self._bus.transport),
+            "expiries": self.expiries(),
+        }
+        return {name: value for name, value in facts.items() if value}
 
     async def _write(self) -> None:
         transport = self._bus.transport

@@ -176,6 +176,14 @@ class Backlog:
 
 
 @dataclass(frozen=True, slots=True)
+class Outage:
+    """Something that has not worked for `for_s` seconds, and its latest error."""
+
+    for_s: float = 0.0
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class RunningTurn:
     """A turn that has not ended. `started_s` is a Unix time."""
 

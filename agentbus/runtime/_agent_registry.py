@@ -14,7 +14,7 @@ from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
 from ..limits import Watcher
-from ..messaging._realm_event_history import HistoryWriter
+from ..messaging._realm_event_history import MAX_NAMES, HistoryWriter
 from ._agent_runner import AgentRunner
 from ._duplicate_agent_detection import left_behind
 from ._model_and_tool_metrics import NodeMeters
@@ -122,7 +122,7 @@ class AgentRegistry:
         """Starts an agent: see `Node.add`."""
         node = self._node
         check_agent(agent, "agents=[...]")
-        name = check_name(name or (node_of(node.name) if agent.named_after_node else default_name_of(agent)), "agent")
+        name = check_name(name or self._default_name(agent), "agent")
         if node.bus.guard is not None:
             node.bus.guard.vouch(name)
         if name in self.cells:
@@ -147,6 +147,19 @@ class AgentRegistry:
             self._forget(name)
             cell.abort()
             raise
+
+    def _default_name(self, agent: Agent) -> str:
+        return node_of(self._node.name) if agent.named_after_node else default_name_of(agent)
+
+    def describe_start(self, agents: Sequence[tuple[str | None, Agent]]) -> None:
+        """Gives the history the names of the agents that the node is about to start."""
+        history = self._node.bus.shared(HistoryWriter)
+        for given, agent in agents[:MAX_NAMES]:
+            check_agent(agent, "agents=[...]")
+            name = given or self._default_name(agent)
+            history.agents.append(name)
+            durables = (spec.durable for spec in type(agent).behaviors.on if spec.durable)
+            history.durables |= {durable.replace("{agent}", str(name)): name for durable in durables}
 
     def _forget(self, name: str) -> None:
         self.cells.pop(name, None)

@@ -219,6 +219,7 @@ class Node(Speaker):
             nodes.add(self)
             self._open()
             self._course.state = "running"
+            self._hosted.describe_start(named)
             for name, service in self._services.items():
                 await self._hosted.add(service, name, None)
             # The approvals agent starts first, because other agents may need it.

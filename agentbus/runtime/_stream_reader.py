@@ -44,11 +44,13 @@ class StreamPosition:
         after: a sequence number.
         time_s: the time at which the broker stored that event, or 0 if it is unknown.
         open: the number of the next delivery of each event that is waiting, running or to be retried.
+        filters: the subjects that the singleton reads, so that monitoring can find its backlog.
     """
 
     after: int = 0
     time_s: float = 0.0
     open: dict[int, int] = field(default_factory=dict[int, int])
+    filters: tuple[str, ...] = ()
 
 
 class _Delivery:
@@ -119,7 +121,8 @@ class StreamReader:
     @property
     def position(self) -> StreamPosition:
         """The current position."""
-        return StreamPosition(*self._last, {sequence: attempt for sequence, (attempt, _) in self._open.items()})
+        attempts = {sequence: attempt for sequence, (attempt, _) in self._open.items()}
+        return StreamPosition(*self._last, attempts, self._spec.filters)
 
     async def prepare(self, position: StreamPosition | None) -> None:
         """Move to a position, or else to the position of the broker's consumer with the same name.

@@ -16,7 +16,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from typing import Protocol
@@ -24,6 +24,7 @@ from typing import Protocol
 from .. import _upward as upward
 from ..errors import NotConnected, StorageFailed
 from ..messaging._sending_port import Port
+from ..observability._counters import Outage
 from ..transports._interface import ConsumerSpec, Job
 from ._handler_gate import HandlerGate
 from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamPosition, StreamReader
@@ -38,6 +39,8 @@ MAX_WAIT_S = 30.0
 """Seconds after which a singleton's save stops waiting for handlers, because they may be waiting for its caller."""
 STABLE_S = 10.0
 """Seconds of reading events after which the earlier crashes of a singleton no longer count."""
+OVERDUE_S = 30.0
+"""Seconds after which a save that has not happened is reported to monitoring."""
 
 Settle = Callable[[bool], None]
 """Settles an event. The argument says whether a checkpoint contains the event."""
@@ -90,6 +93,8 @@ class UnsavedEvents:
     Attributes:
         due: whether a save is needed before the usual time.
         closed: whether this instance of the agent will not save again.
+        next_save_s: the loop time by which the agent should save again.
+        save_error: why the last periodic save failed, or an empty string.
     """
 
     def __init__(self, host: _Host, save: Callable[[], Awaitable[None]]) -> None:
@@ -101,6 +106,12 @@ class UnsavedEvents:
         self._lock = asyncio.Lock()
         self._early: asyncio.Task[None] | None = None
         self.due = self.closed = False
+        self.next_save_s, self.save_error = inf, ""
+
+    def outage(self) -> Outage | None:
+        """Return for how long a save has been overdue, or None if that is less than `OVERDUE_S`."""
+        late_s = self._host.port.bus.loop.time() - self.next_save_s
+        return Outage(late_s, self.save_error) if late_s >= OVERDUE_S and not self.closed else None
 
     async def handle(self, consumer: str, job: Job, handler: Callable[[], Awaitable[object]], *, last: bool) -> bool:
         """Run a durable handler, and return whether a save has started inside it.
@@ -318,6 +329,9 @@ class PositionedEvents(UnsavedEvents):
         self._gate.notify()
 
     def progress(self) -> Progress:
+        if self._host.running:  # All readers have started, so any other position belongs to a removed behavior.
+            removed = {name: replace(each, filters=()) for name, each in self._loaded.positions.items()}
+            self._loaded = replace(self._loaded, positions=removed)
         positions = self._loaded.positions | {name: reader.position for name, reader in self._readers.items()}
         ending = not self._host.running and bool(self._readers) and all(one.stopped for one in self._readers.values())
         return Progress(0 if ending else self._earlier_crashes + 1, positions)

@@ -18,16 +18,21 @@ DAY_S = 86400
 NOTICE_S = 30 * DAY_S
 """Warnings start this many seconds before an expiry."""
 ENROLL_AGAIN = "Enroll the node again with agentbus identity enroll --realm-dir DIR, and replace its identity file."
+NOT_RENEWED = "Check that an enroller runs. The log event 'identity not renewed' of the node gives the reason."
 NEW_REALM = "The authority cannot be renewed. Create a new realm with agentbus realm init, and move the nodes to it."
 
 
 @dataclass(frozen=True, slots=True)
 class Expiry:
-    """The time at which something stops being valid, in seconds since 1970. `subject` can start a sentence."""
+    """The time at which something stops being valid, in seconds since 1970. `subject` can start a sentence.
+
+    For an identity, `node` is the name of its node.
+    """
 
     subject: str
     expires_s: float
     remedy: str
+    node: str = ""
 
     def is_near(self, now_s: float) -> bool:
         """Return whether the time has passed, or is at most `NOTICE_S` away."""
@@ -56,8 +61,13 @@ def server_expiry(server: str, expires_s: float, site: str = "") -> Expiry:
 def identity_expiry(credentials: Credentials) -> list[Expiry]:
     """Return the expiry of an identity that is valid for more than a day, or else nothing."""
     enrolled = credentials.enrolled
-    long_lived = enrolled.expires_s - enrolled.issued_s > DAY_S
-    return [Expiry(f"The identity of node {enrolled.node}", enrolled.expires_s, ENROLL_AGAIN)] if long_lived else []
+    return [own_expiry(credentials, ENROLL_AGAIN)] if enrolled.expires_s - enrolled.issued_s > DAY_S else []
+
+
+def own_expiry(credentials: Credentials, remedy: str) -> Expiry:
+    """Return the expiry of an identity."""
+    enrolled = credentials.enrolled
+    return Expiry(f"The identity of node {enrolled.node}", enrolled.expires_s, remedy, enrolled.node)
 
 
 async def warn_daily(

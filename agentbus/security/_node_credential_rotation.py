@@ -16,25 +16,29 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
+from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._site_placement import HUB, site_of
 from ..runtime._node import Node
 from ..transports.nats._transport import Endpoint, NatsTransport
 from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
-from ._expiry_warnings import Expiry, authority_expiry, identity_expiry, server_expiry, warn_daily
+from ._expiry_warnings import (
+    ENROLL_AGAIN, NOT_RENEWED, Expiry, authority_expiry, identity_expiry, own_expiry, server_expiry, warn_daily)
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
 from .sealing._group_encryption import unsealed_key
 
+REPORT_S = 15.0
+"""The longest time, in seconds, between two checks whether a renewal is late."""
 MAKERS = ("enroller", "operator")
 """The roles that may create streams."""
 ANSWERERS = ("agent", "operator")
@@ -94,8 +98,9 @@ class Identity:
         self._wire = wire
         self._transport: NatsTransport | None = None
         self._url: str | None = None
-        self._warnings: asyncio.Task[None] | None = None
+        self._warnings: list[asyncio.Task[None]] = []
         self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
+        self._renew_at = (renewal or RenewalConfig()).at
         self._valid_s = renewal.valid_s if renewal is not None else 0
 
     @classmethod
@@ -264,9 +269,12 @@ class Identity:
     def begin(self, speaker: Speaker) -> None:
         """Start renewing the credentials, receiving the realm's new voter sets, and warning of expiry dates."""
         # A joiner connects only for a moment, on behalf of another identity.
-        if self._transport is not None and self._warnings is None and self.credentials.enrolled.role != "joiner":
+        if self._transport is not None and not self._warnings and self.credentials.enrolled.role != "joiner":
             warnings = warn_daily(self._transport, self.node, self._expiries, self._clock)
-            self._warnings = asyncio.create_task(warnings, name=f"{self.node}: expiry warnings")
+            self._warnings = [asyncio.create_task(warnings, name=f"{self.node}: expiry warnings")]
+            if isinstance(speaker, Node):
+                reports = self._report_expiries(speaker.bus.shared(HistoryWriter))
+                self._warnings.append(asyncio.create_task(reports, name=f"{self.node}: expiry reports"))
         if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
             self._following.begin(self._transport)
         if self._renewal is not None:
@@ -274,10 +282,9 @@ class Identity:
 
     async def end(self) -> None:
         """Stop everything that `begin` has started."""
-        task, self._warnings = self._warnings, None
-        while task is not None and not task.done():
-            task.cancel()  # Repeated for the same reason as in `Renewal.end`.
-            await asyncio.wait([task], timeout=0.05)
+        tasks, self._warnings = self._warnings, []
+        while tasks := [task for task in tasks if task.cancel()]:  # Repeated for the same reason as in `Renewal.end`.
+            await asyncio.wait(tasks, timeout=0.05)
         await self._following.end()
         if self._renewal is not None:
             await self._renewal.end()
@@ -292,6 +299,30 @@ class Identity:
         if self._renewal is None and not self._renewed_elsewhere:
             found += identity_expiry(self.credentials)
         return found
+
+    async def _report_expiries(self, history: HistoryWriter) -> None:
+        """Put near expiry dates into the history. After such a date, the node cannot report why it is gone."""
+
+        def near() -> list[dict[str, Any]]:
+            found = [*self._expiries(), *self._unrenewed()]
+            return [asdict(each) for each in found if each.is_near(self._clock())]
+
+        history.expiries, overdue = near, bool(self._unrenewed())
+        if near():
+            history.announce()
+        while True:
+            enrolled = self.credentials.enrolled
+            await asyncio.sleep(min(REPORT_S, (enrolled.expires_s - enrolled.issued_s) / 20))
+            if overdue != (overdue := bool(self._unrenewed())):
+                history.announce()
+
+    def _unrenewed(self) -> list[Expiry]:
+        """Return the identity's expiry if nothing renews the identity, or if its renewal is clearly late."""
+        if self._renewal is None and not self._renewed_elsewhere:
+            return [own_expiry(self.credentials, ENROLL_AGAIN)]
+        enrolled = self.credentials.enrolled
+        late_s = enrolled.issued_s + (enrolled.expires_s - enrolled.issued_s) * (2 * self._renew_at + 1) / 3
+        return [own_expiry(self.credentials, NOT_RENEWED)] if self._clock() > late_s else []
 
     async def _endpoint(self, url: str | None) -> Endpoint:
         """Return the server and credentials for the next connection.

@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from agentbus.cli.commands._site._status import uplink_status
+from agentbus._inspection._uplinks import uplink_status
 from agentbus.errors import ConfigurationError, NotConnected, Refused, StorageFailed
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
+from pathlib import Path
 
 from ...observability._terminal_escaping import shell_command
 from .._credentials import Credentials, read_secret
 from .._expiry_warnings import DAY_S, NEW_REALM, Expiry, authority_expiry
 from .._nkeys import public_nkey
+from ..electorate._model import Member
 from ._certificates import end_of
 from ._operator_folder import ENROLLER, RealmFolder
 from ._registry_file import read_books
@@ -27,7 +29,7 @@ def folder_expiries(realm: RealmFolder) -> Iterator[Expiry]:
     if realm.joiner.exists():
         remedy = _renew(realm, "give the new file, or a new join token, to the nodes that have yet to join")
         yield Expiry(f"The identity {realm.joiner}", Credentials.load(realm.joiner).enrolled.expires_s, remedy)
-    yield from _enrolled_by_hand(realm)
+    yield from expiries_of_people(read_books(realm.enroller).members, realm.state.revoked, realm.folder)
 
 
 def shared_certificate_expiry(realm: RealmFolder) -> Expiry:
@@ -45,14 +47,15 @@ def enroller_expiry(realm: RealmFolder) -> dict[str, Expiry]:
     return {enrolled.node: Expiry(f"The identity {path}", enrolled.expires_s, remedy)}
 
 
-def _enrolled_by_hand(realm: RealmFolder) -> Iterator[Expiry]:
-    for member in read_books(realm.enroller).members:
+def expiries_of_people(members: Iterable[Member], revoked: Container[str], folder: Path | str) -> Iterator[Expiry]:
+    """Yield the expiries of the operators and approvers that were enrolled for more than a day."""
+    for member in members:
         long_lived = member.role in ("operator", "approver") and member.until_s - member.issued_s > DAY_S
-        if long_lived and public_nkey(member.key) not in realm.state.revoked:
-            options = ("--realm-dir", realm.folder, "--node", member.node, "--role", member.role, "--valid", "365d")
+        if long_lived and public_nkey(member.key) not in revoked:
+            options = ("--realm-dir", folder, "--node", member.node, "--role", member.role, "--valid", "365d")
             enroll = shell_command("agentbus", "identity", "enroll", "FILE", *options)
             remedy = f"Revoke it if it is no longer needed. Otherwise, replace its file: {enroll}"
-            yield Expiry(f"The identity of the {member.role} {member.node}", member.until_s, remedy)
+            yield Expiry(f"The identity of the {member.role} {member.node}", member.until_s, remedy, member.node)
 
 
 def _renew(realm: RealmFolder, then: str) -> str:

@@ -137,6 +137,7 @@ class CheckpointedAgent(Agent):
             self.__unsaved = PositionedEvents(host, save, self.__checkpoints.progress_of(ctx.me) or Progress())
         else:
             self.__unsaved = UnsavedEvents(host, save)
+        self.__unsaved.next_save_s = ctx.now() + self.checkpoint_every_s
         host.unsaved = self.__unsaved
 
     @every(TICK_S)
@@ -149,10 +150,11 @@ class CheckpointedAgent(Agent):
             await self.save_checkpoint(ctx)
         except Conflict:
             raise
-        except (StorageFailed, NotConnected) as error:
-            ctx.log.warning("checkpoint not saved", error=str(error))
         except AgentBusError as error:  # Supervision would treat this as a refusal, which is not logged as an error.
-            ctx.log.error("checkpoint not saved", error=str(error))
+            log = ctx.log.warning if isinstance(error, StorageFailed | NotConnected) else ctx.log.error
+            log("checkpoint not saved", error=str(error))
+            if self.__unsaved is not None:
+                self.__unsaved.save_error = str(error)
 
     @on_stop
     async def save_at_the_end(self, ctx: Context) -> None:
@@ -198,6 +200,7 @@ class CheckpointedAgent(Agent):
                 unsaved.close()
             raise
         self.__saved_at = ctx.now()
+        unsaved.next_save_s, unsaved.save_error = self.__saved_at + self.checkpoint_every_s, ""
 
 
 def _reconnects(ctx: Context) -> int:

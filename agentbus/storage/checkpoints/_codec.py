@@ -54,15 +54,15 @@ def split(
 
 def _encode_progress(progress: Progress) -> wire.CheckpointProgress:
     positions = {
-        name: wire.CheckpointProgress.Position(after=position.after, time_s=position.time_s, open=position.open)
-        for name, position in progress.positions.items()
+        name: wire.CheckpointProgress.Position(after=one.after, time_s=one.time_s, open=one.open, filters=one.filters)
+        for name, one in progress.positions.items()
     }
     return wire.CheckpointProgress(crashes=progress.crashes, positions=positions)
 
 
 def _decode_progress(progress: wire.CheckpointProgress) -> Progress:
     positions = {
-        name: StreamPosition(one.after, one.time_s, dict(one.open)) for name, one in progress.positions.items()
+        name: StreamPosition(one.after, one.time_s, dict(one.open), tuple(one.filters)) for name, one in progress.positions.items()
     }
     return Progress(progress.crashes, positions)
 

@@ -12,10 +12,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...errors import ConnectionFailed
+from ...observability._counters import Outage
 from ...observability._loggers import traced
 
 QUIET_S = 1.0
 """The minimum interval between two log lines of one kind, in seconds."""
+WRITE_OUTAGE_S = 15.0
+"""Writes that have failed for this many seconds are an outage. The election of a stream's leader ends sooner."""
+WRITE_QUIET_S = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,3 +81,40 @@ class FaultLog:
         times = self._unsaid.pop(kind, 0) + 1
         place = {} if isinstance(error, ConnectionFailed) else traced(error)  # broker errors need no traceback
         self._log.warning("nats_fault", kind=kind, text=text, times=times, **place)
+
+
+class FailedWrites:
+    """The places to which a transport currently cannot write, such as a bucket or the log of durable events.
+
+    A series of failures ends with a successful write. Batched writes do not report their success, so a series also
+    ends when no write has failed for `WRITE_QUIET_S`.
+
+    Attributes:
+        series: The times of the first and the latest failure, and the latest error, by place.
+    """
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self.series: dict[str, tuple[float, float, str]] = {}
+
+    def failed(self, subject: str, error: str) -> None:
+        """Record a failed write. The history does not count, because nodes work without it."""
+        place, now = _place_of(subject), self._clock()
+        if not place.endswith(".history"):
+            self.series = {key: each for key, each in self.series.items() if now - each[1] <= WRITE_QUIET_S}
+            self.series[place] = self.series.get(place, (now,))[0], now, error
+
+    def succeeded(self, subject: str) -> None:
+        self.series.pop(_place_of(subject), None)
+
+    def outage(self) -> Outage | None:
+        """Return the longest series that has lasted `WRITE_OUTAGE_S`, or None."""
+        now = self._clock()
+        for first, last, error in sorted(self.series.values()):
+            if last - first >= WRITE_OUTAGE_S and now - last <= WRITE_QUIET_S:
+                return Outage(now - first, error)
+        return None
+
+
+def _place_of(subject: str) -> str:
+    return ".".join(subject.split(".", 2)[:2])

@@ -27,6 +27,7 @@ from ._broker_url import Endpoint, servers
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._quorum import Leadership
 from ._reconnect import ConnectionSupervisor
+from ._statistics import FailedWrites
 
 INTERVAL_S = 5.0
 """Seconds between two probes while storage works."""
@@ -55,6 +56,7 @@ class StorageMonitor:
         links: The transport's connections.
         visit: Opens a temporary connection to an endpoint, and yields its JetStream client.
         rng: The source of randomness for jitter.
+        failed_writes: Receives the failed probes.
     """
 
     def __init__(
@@ -63,7 +65,9 @@ class StorageMonitor:
         links: ConnectionSupervisor,
         visit: Callable[[Endpoint], AbstractAsyncContextManager[JetStream]],
         rng: random.Random,
+        failed_writes: FailedWrites,
     ) -> None:
+        self._failed_writes = failed_writes
         self._jetstream = jetstream
         self._links = links
         self._visit = visit
@@ -105,7 +109,9 @@ class StorageMonitor:
             streams = self._streams
             failed = await _failures(self._jetstream, streams)
             if not failed:
+                self._failed_writes.succeeded(CANNOT_STORE)
                 return
+            self._failed_writes.failed(CANNOT_STORE, f"no majority of servers responds through {link.where}")
             if time() >= patient_until_s:
                 if not searches:
                     self._jetstream.wire.note(

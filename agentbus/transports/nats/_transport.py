@@ -25,7 +25,8 @@ from dataclasses import replace
 from typing import Any, cast
 
 from ..._subjects import check_name, check_subject
-from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
+from ...errors import Closed, Conflict, NotConnected, StorageFailed, Unauthorized
+from ...observability._counters import Outage
 from ...observability._loggers import get_logger
 from .._domains import storage_timeout_s
 from .._interface import (
@@ -56,7 +57,7 @@ from ._permission_errors import PermissionErrorTracker
 from ._protocol_parser import ParserSubscription, checked_subject, encode_headers
 from ._pull_consumer import PullConsumer
 from ._reconnect import ConnectionSupervisor
-from ._statistics import FaultLog, NatsStatistics
+from ._statistics import FailedWrites, FaultLog, NatsStatistics
 from ._storage_monitor import CANNOT_STORE, PROBE_S, StorageMonitor
 from ._subscriptions import NatsSubscription, SubscriptionRegistry
 
@@ -137,6 +138,7 @@ class NatsTransport(DomainAccess):
         self._name, self._inbox_prefix = name, prefix
         self._log = log = get_logger("agentbus.nats", connection=name)
         self._faults = FaultLog(log)
+        self._failed_writes = FailedWrites()
         self._interests = SubscriptionRegistry()
         self._heads: dict[str, bytes] = {}
         self._denials = PermissionErrorTracker(self._interests, self._receiver_failed)
@@ -162,7 +164,7 @@ class NatsTransport(DomainAccess):
         )
         self._links.sent = lambda: self._sent
         self._attach(JetStream(self))
-        self._monitor = StorageMonitor(self._stream, self._links, self._visit, self._rng)
+        self._monitor = StorageMonitor(self._stream, self._links, self._visit, self._rng, self._failed_writes)
 
     # properties
 
@@ -197,6 +199,11 @@ class NatsTransport(DomainAccess):
     def storage_outages(self) -> int:
         """How often the transport was connected to a cluster, but could not store data for several seconds."""
         return self._faults.counts.get(CANNOT_STORE, 0)
+
+    @property
+    def write_outage(self) -> Outage | None:
+        """For how long and why writes have been failing although the transport is connected, or None."""
+        return self._failed_writes.outage()
 
     @property
     def congested(self) -> bool:
@@ -286,14 +293,18 @@ class NatsTransport(DomainAccess):
             self._interests.table.clear()
 
     async def server_info(self, url: str, *, timeout_s: float = 5.0) -> Mapping[str, Any] | None:
-        """Return the INFO message of the server at one of this transport's URLs, or None if it cannot be reached."""
+        """Return the INFO message of the server at one of this transport's URLs, or None if it cannot be reached.
+
+        The result has the additional key ``certificate_expires_s``.
+        """
         endpoint = await self._links.endpoint(timeout_s)
         for server in servers(endpoint):
             if server.url == url:
                 only = replace(endpoint, url=url, user=server.user, password=server.password, token=server.token)
                 with suppress(NotConnected, Unauthorized):
                     async with self._visit(only, timeout_s) as there:
-                        return cast("NatsTransport", there.wire)._links.info
+                        other = cast("NatsTransport", there.wire)
+                        return {**other._links.info, "certificate_expires_s": other.certificate_expires_s}
         return None
 
     @asynccontextmanager
@@ -311,6 +322,7 @@ class NatsTransport(DomainAccess):
             await other.close(timeout_s=0.1)
 
     def _link_up(self) -> None:
+        self._failed_writes.series.clear()
         self._monitor.start()
         for consumption in list(self._consumptions):
             consumption.resume()
@@ -442,12 +454,19 @@ class NatsTransport(DomainAccess):
     ) -> Stored:
         """See `Transport.store`."""
         timeout_s = storage_timeout_s(self, timeout_s)
-        if not headers and expected is None and ttl_s is None and not among:
-            stored = await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
-        else:
-            stored = await self._storing.store_marked(
-                subject, body, message_id, headers, expected, among, ttl_s, timeout_s
-            )
+        try:
+            if not headers and expected is None and ttl_s is None and not among:
+                alone = headers is not None
+                stored = await self._storing.store_plain(subject, body, message_id, timeout_s, alone=alone)
+            else:
+                stored = await self._storing.store_marked(
+                    subject, body, message_id, headers, expected, among, ttl_s, timeout_s
+                )
+        except StorageFailed as error:
+            self._write_failed(subject, error)
+            raise
+        if self._failed_writes.series:
+            self._failed_writes.succeeded(subject)
         if expected is not None or subject.startswith("$KV."):  # a later compare-and-set may expect this message
             self._restores.remember(stored.stream, subject, stored.sequence, message_id)
         return stored
@@ -463,7 +482,17 @@ class NatsTransport(DomainAccess):
         self, writes: Sequence[Write], *, message_id: str, timeout_s: float = STORAGE_S
     ) -> tuple[Stored, ...]:
         """See `Transport.store_all`."""
-        return await self._storing.store_all(writes, message_id, storage_timeout_s(self, timeout_s))
+        try:
+            stored = await self._storing.store_all(writes, message_id, storage_timeout_s(self, timeout_s))
+        except StorageFailed as error:
+            self._write_failed(writes[-1].subject, error)
+            raise
+        self._failed_writes.succeeded(writes[-1].subject)
+        return stored
+
+    def _write_failed(self, subject: str, error: StorageFailed) -> None:
+        if not isinstance(error, Conflict):
+            self._failed_writes.failed(subject, str(error))
 
     async def last(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """See `Transport.last`."""

@@ -1,7 +1,7 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -28,7 +28,7 @@ class CheckpointHead(_message.Message):
 class CheckpointProgress(_message.Message):
     __slots__ = ("crashes", "positions")
     class Position(_message.Message):
-        __slots__ = ("after", "time_s", "open")
+        __slots__ = ("after", "time_s", "open", "filters")
         class OpenEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -39,10 +39,12 @@ class CheckpointProgress(_message.Message):
         AFTER_FIELD_NUMBER: _ClassVar[int]
         TIME_S_FIELD_NUMBER: _ClassVar[int]
         OPEN_FIELD_NUMBER: _ClassVar[int]
+        FILTERS_FIELD_NUMBER: _ClassVar[int]
         after: int
         time_s: float
         open: _containers.ScalarMap[int, int]
-        def __init__(self, after: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Mapping[int, int]] = ...) -> None: ...
+        filters: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, after: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Mapping[int, int]] = ..., filters: _Optional[_Iterable[str]] = ...) -> None: ...
     class PositionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]

@@ -26,7 +26,7 @@ from ..._common_options import tell
 from ..._error_output import UsageError
 from ..._output import note
 from ._plain_folder import PlainSiteFolder
-from ._status import reaches, uplink_status
+from agentbus._inspection._uplinks import reaches, uplink_status
 from ._store_seeding import START_S, offline_server
 
 if TYPE_CHECKING:

@@ -1,0 +1,141 @@
+"""Observe a realm's broker: its servers, streams, durable names, singletons, uplinks and expiry dates.
+
+Agents can report only on themselves, and only while they run. The worst incidents are therefore visible only at the
+broker. The observer reads each part separately. A part that it cannot read keeps its last value and is listed as
+unreadable, so that no caller takes missing facts for good news.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING
+
+from ..errors import AgentBusError, StorageFailed, Unauthorized
+from ..messaging._site_placement import locate, site_of
+from ._cluster_state import ClusterState, read_cluster
+from ._durable_names import DurableNames, DurableStatus
+from ._queries import CommandConnection
+from ._singletons import Singletons, SingletonStatus
+from ._uplinks import UplinkStatus, uplink_status
+
+if TYPE_CHECKING:
+    from ..security._credentials import RealmFile
+    from ..security._expiry_warnings import Expiry
+    from ..security.electorate._model import Member
+
+PARTS = ("Servers", "Durable names", "Sites", "Expiry dates")
+TIMEOUT_S = 10.0
+"""JetStream waits for several seconds before it lists a stream as unavailable."""
+REGISTER_S = 300.0
+"""Seconds between two reads of the register of members."""
+
+
+class BrokerObserver:
+    """The state of the broker at the last `read`.
+
+    Args:
+        realm_file: The public facts of a realm with identities, or None.
+
+    Attributes:
+        unreadable: Why a part could not be read, by the part's name in `PARTS`.
+        denied: The unreadable parts for which the connection lacks a permission.
+    """
+
+    def __init__(
+        self, link: CommandConnection, realm: str, realm_file: RealmFile | None, timeout_s: float = TIMEOUT_S
+    ) -> None:
+        self._link, self._realm, self._realm_file, self._timeout_s = link, realm, realm_file, timeout_s
+        self._durables, self._singletons = DurableNames(link, realm, timeout_s), Singletons(link, realm, timeout_s)
+        self._people: tuple[float, list[Expiry]] = -inf, []
+        self.cluster = ClusterState((), ())
+        self.durables: Sequence[DurableStatus] = ()
+        self.singletons: Sequence[SingletonStatus] = ()
+        self.uplinks: Sequence[UplinkStatus] = ()
+        self.expiries: Sequence[Expiry] = ()
+        self.unreadable: dict[str, str] = {}
+        self.denied: set[str] = set()
+
+    async def read(self, parts: Collection[str] = PARTS) -> None:
+        """Read the servers and streams, which the other parts need, and then those of the other parts that are named."""
+        readers = self._read_servers, self._read_durables, self._read_uplinks, self._read_expiries
+        first, *others = zip(PARTS, readers, strict=True)
+        await self._attempt(*first)
+        await asyncio.gather(*(self._attempt(part, read) for part, read in others if part in parts))
+
+    async def _attempt(self, part: str, read: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await read()
+        except AgentBusError as error:
+            self.unreadable[part] = str(error)
+            (self.denied.add if isinstance(error, Unauthorized) else self.denied.discard)(part)
+        else:
+            self.unreadable.pop(part, None)
+            self.denied.discard(part)
+
+    def _stream_names(self) -> list[str]:
+        if (error := self.unreadable.get("Servers")) is not None:
+            raise (Unauthorized if "Servers" in self.denied else StorageFailed)(error)
+        return [stream.name for stream in self.cluster.streams]
+
+    async def _read_servers(self) -> None:
+        urls = self._realm_file.urls if self._realm_file else ()
+        cluster = await read_cluster(self._link, self._realm, self._timeout_s, urls)
+        if cluster.error:  # Without a majority, no stream is listed, so the known servers must be remembered.
+            answering = {server.name for server in cluster.servers}
+            silent = [replace(each, online=False) for each in self.cluster.servers if each.name not in answering]
+            self.cluster = ClusterState([*cluster.servers, *silent], self.cluster.streams, cluster.error)
+            raise StorageFailed(cluster.error)
+        self.cluster = cluster
+
+    async def _read_durables(self) -> None:
+        singletons = await self._singletons.read(self._stream_names())
+        self.durables, self.singletons = await self._durables.read(singletons), singletons
+
+    async def _read_uplinks(self) -> None:
+        transport, realm = self._link.transport, self._realm
+        place = await locate(transport, realm, refresh=True)
+        asked = (uplink_status(transport, realm, place, other) for other in place.neighbors) if place else ()
+        self.uplinks = await asyncio.gather(*asked)
+
+    async def _read_expiries(self) -> None:
+        if self._realm_file is None:
+            return
+        from ..security._expiry_warnings import authority_expiry, server_expiry  # These need the extra `security`.
+
+        authority, site = authority_expiry(self._realm_file), site_of(self._link.transport)
+        servers = [
+            server_expiry(each.name, expires_s, site if site in self._realm_file.sites else "")
+            for each in self.cluster.servers
+            # A machine's certificate lasts as long as the authority.
+            if (expires_s := each.certificate_expires_s) and all(expires_s < one.expires_s for one in authority)
+        ]
+        self.expiries = [*authority, *servers, *self._people[1]]
+        if monotonic() - self._people[0] >= REGISTER_S:
+            self._people = monotonic(), await self._read_register()
+            self.expiries = [*authority, *servers, *self._people[1]]
+
+    async def _read_register(self) -> list[Expiry]:
+        """Return the expiries of the operators and approvers. They need not be connected, and nothing renews them."""
+        from ..security.realm import _register_records as records
+        from ..security.realm._expiry_dates import expiries_of_people
+        from ..security.realm._permissions import register_stream
+
+        stream, prefix, transport = register_stream(self._realm), f"{self._realm}.register.", self._link.transport
+        if stream not in self._stream_names():
+            return []
+        members: list[Member] = []
+        revoked: Collection[str] = ()
+        sequence = 0
+        while stored := await transport.after(stream, f"{prefix}operator.>", sequence, timeout_s=self._timeout_s):
+            key, sequence = stored.subject.removeprefix(prefix), stored.sequence
+            with suppress(*records.UNREADABLE):
+                if key == records.REALM_KEY:
+                    revoked = records.RealmRecord.decode(records.opened(key, stored.body)[1]).state.revoked
+                elif key.startswith(records.BY_HAND):
+                    members += records.NodeRecord.decode(records.opened(key, stored.body)[1]).entries.members
+        return list(expiries_of_people(members, revoked, "DIR"))

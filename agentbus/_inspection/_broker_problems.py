@@ -1,0 +1,151 @@
+"""Find the problems in what the observer has read. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from datetime import UTC, datetime
+from math import inf
+from typing import Protocol
+
+from ._broker_observer import BrokerObserver
+from ._discovery import Service
+from ._durable_names import DurableStatus
+from ._problem_tracking import Problem
+
+NOTICE_S = 30 * 86400
+"""An expiry is a problem this many seconds before its date."""
+RETIRED_S = 86400
+"""A singleton without a standby and without waiting events counts as retired after this many seconds."""
+VIEW: tuple[str, dict[str, str]] = ("broker", {})
+
+
+class ExpiryDate(Protocol):
+    """An `Expiry`, whose module needs the extra ``security``."""
+
+    @property
+    def subject(self) -> str: ...
+    @property
+    def expires_s(self) -> float: ...
+    @property
+    def remedy(self) -> str: ...
+    @property
+    def node(self) -> str: ...
+
+
+def subscribers(services: Iterable[Service]) -> dict[str, list[Service]]:
+    """Return the agents that subscribe to each durable name. A standby does not subscribe."""
+    found: dict[str, list[Service]] = {}
+    for service in services:
+        for name in service.durables if service.state != "standby" else ():
+            found.setdefault(name, []).append(service)
+    return found
+
+
+def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
+    """Yield all problems of the broker except the expiry dates. `services` are the realm's running agents."""
+    yield from _servers(broker)
+    subscribed = subscribers(services)
+    for durable in broker.durables:
+        yield from _backlog(durable, durable.name in subscribed)
+    yield from _singletons(broker, services, now_s)
+    for uplink in broker.uplinks:
+        if uplink.link == "down":
+            waiting = {"the site": uplink.at_site, "the hub": uplink.at_hub}
+            yield Problem(
+                key=f"uplink/{uplink.site}",
+                title=f"The uplink of site {uplink.site} is down",
+                since_s=0.0 if uplink.silent_s == inf else now_s - uplink.silent_s,
+                error=" ".join(f"Events that wait at {place}: {count:,}." for place, count in waiting.items() if count),
+                view=VIEW,
+            )
+
+
+def _servers(broker: BrokerObserver) -> Iterator[Problem]:
+    cluster = broker.cluster
+    offline = [server for server in cluster.servers if server.name in cluster.offline]
+    for server in offline:
+        title = f"Server {server} runs, but its replicas are offline" if server.online else f"Server {server} is down"
+        yield Problem(key=f"server/{server.name}", title=title, view=VIEW)
+    if leaderless := [stream.name for stream in cluster.streams if not stream.leader]:
+        yield Problem(
+            key="unavailable/",
+            title="Streams are unavailable",
+            count=len(leaderless),
+            error=_listed(leaderless),
+            view=VIEW,
+            causes=tuple(f"server/{server.name}" for server in offline),
+        )
+    if few := [f"{each.name} has {each.replicas} of {cluster.wanted_replicas}" for each in cluster.underreplicated]:
+        yield Problem(key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few), view=VIEW)
+
+
+def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
+    name = durable.name
+    if durable.waiting and not (subscribed or durable.pulling):
+        yield Problem(
+            key=f"no_subscriber/{name}",
+            title=f"No agent subscribes to {name}",
+            since_s=max(durable.oldest_s or 0.0, durable.active_s),
+            count=durable.waiting,
+            view=VIEW,
+            own_remedy="Start the singleton." if durable.singleton else "",
+            causes=(f"singleton/{durable.singleton}",),
+        )
+    if durable.at_risk:
+        yield Problem(
+            key=f"at_risk/{name}",
+            title=f"The stream is about to drop unhandled events of {name}",
+            count=durable.waiting,
+            error=f"The oldest event is close to the stream's limit {durable.at_risk}.",
+            view=VIEW,
+            own_remedy=f"Start more subscribers, or raise the limit with Node(durable=StreamLimits({durable.at_risk}=...))."
+            if durable.at_risk != "max_bytes"
+            else "",
+            causes=(f"no_subscriber/{name}", f"retried/{name}", f"backlog/durable/{name}"),
+        )
+
+
+def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
+    waiting = {durable.singleton for durable in broker.durables if durable.waiting}
+    states: dict[str, set[str]] = {singleton.name: set() for singleton in broker.singletons}
+    for service in services:
+        states.get(service.name, set()).add(service.state)
+    for singleton in broker.singletons:
+        name, found = singleton.name, states[singleton.name]
+        # A candidate whose start keeps failing renews the lease. An agent that is no longer a singleton has no lease.
+        if "running" in found or (singleton.node and not found):
+            continue
+        if found or name in waiting or singleton.idle_s < RETIRED_S:
+            yield Problem(
+                key=f"singleton/{name}",
+                title=f"The singleton {name} runs nowhere",
+                since_s=now_s - singleton.idle_s,
+                error=f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it.",
+                agent=name,
+                view=VIEW,
+            )
+
+
+def expiry_problems(expiries: Iterable[ExpiryDate], now_s: float) -> Iterator[Problem]:
+    """Yield the near and the past expiries. Those with one remedy, such as a missing enroller, have one cause."""
+    first: dict[tuple[str, str], str] = {}
+    for expiry in sorted(expiries, key=lambda each: each.expires_s):
+        if expiry.expires_s - now_s <= NOTICE_S:
+            past = expiry.expires_s <= now_s
+            kind = "expired" if past else "expiry"
+            key = f"{kind}/{expiry.node or expiry.subject}"
+            date = f"{datetime.fromtimestamp(expiry.expires_s, UTC):%Y-%m-%d %H:%M} UTC"
+            first.setdefault((kind, expiry.remedy), key)
+            yield Problem(
+                key=key,
+                title=f"{expiry.subject} {'has expired' if past else 'expires soon'}",
+                since_s=expiry.expires_s if past else 0.0,
+                error=f"It {'expired' if past else 'expires'} on {date}.",
+                view=VIEW,
+                own_remedy=expiry.remedy,
+                causes=(first.get(("expired", expiry.remedy)) or first[kind, expiry.remedy],),
+            )
+
+
+def _listed(items: list[str]) -> str:
+    return ", ".join(items[:10]) + f", and {len(items) - 10:,} more" * (len(items) > 10)

@@ -1,0 +1,235 @@
+"""Read the backlog of each durable name from the broker, whether or not a subscriber runs.
+
+A durable name has two consumers of the log for each of its types: one for new events, and one for retried dead letters.
+A singleton with checkpoints has no consumers. Its checkpoint holds its positions, and any consumer of the same name is
+left over from the time before the agent became a singleton.
+
+The broker does not report the age of a consumer's oldest event, so that event is fetched. The result is reused until
+the consumer moves, and each read fetches a limited number of events, starting with the consumers that lag most.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from time import time
+from typing import Any
+
+from .._subjects import type_name
+from ..errors import StorageFailed
+from ..transports.nats._jetstream import STREAM_MISSING, ApiError
+from ._cluster_state import call_jetstream, list_all
+from ._queries import CommandConnection
+from ._singletons import SingletonStatus
+
+AT_RISK = 0.8
+"""An unhandled event is at risk when it has used this fraction of a limit of the log."""
+MAX_FETCHES = 100
+"""The number of positions at which one read fetches an event."""
+
+Event = tuple[int, float]
+"""The sequence number of an event, and the broker's time at which it was stored."""
+Json = Mapping[str, Any]
+
+
+@dataclass(slots=True, kw_only=True)
+class DurableStatus:
+    """A durable name. Its times are those of the local clock.
+
+    Attributes:
+        consumers: The names of its consumers on the broker.
+        waiting: The events that are not handled yet, including those that are running or wait for a retry.
+        oldest_s: When the oldest of those events was stored, or None if there is none or it was not fetched.
+        active_s: When a subscriber last received or acknowledged an event, or 0 if that is unknown.
+        pulling: Whether a subscriber is asking for events. A busy subscriber does not ask.
+        singleton: The agent whose checkpoint holds the position, or an empty string.
+        at_risk: The limit of the log that will soon drop waiting events, or an empty string.
+        lost: A lower bound for the events that the log has dropped unhandled since the previous read.
+    """
+
+    name: str
+    types: list[str] = field(default_factory=list[str])
+    consumers: list[str] = field(default_factory=list[str])
+    waiting: int = 0
+    oldest_s: float | None = None
+    active_s: float = 0.0
+    pulling: bool = False
+    singleton: str = ""
+    at_risk: str = ""
+    lost: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Position:
+    """How far one consumer or singleton has read.
+
+    Attributes:
+        settled, delivered: All its events up to these sequence numbers are settled, or were delivered.
+        progress: A value that changes with every delivery, or None if deliveries cannot be seen.
+    """
+
+    name: str
+    filters: tuple[str, ...]
+    settled: int
+    delivered: int
+    unsettled: int
+    undelivered: int
+    progress: object
+    active_s: float
+    pulling: bool
+    singleton: str = ""
+
+
+class DurableNames:
+    """Reads the durable names of one realm repeatedly."""
+
+    def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
+        self._link, self._timeout_s, self._log = link, timeout_s, f"agentbus_{realm}_log"
+        self._created = ""
+        self._fetches = 0
+        self._events: dict[tuple[tuple[str, ...], int], Event] = {}  # the first event after a position
+        self._used: set[tuple[tuple[str, ...], int]] = set()
+        self._next: dict[str, tuple[object, int]] = {}  # the progress and the next undelivered event of each position
+
+    async def read(self, singletons: Sequence[SingletonStatus]) -> list[DurableStatus]:
+        """Return all durable names in alphabetical order. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
+        try:  # The log is read before its consumers, or an event that was delivered in between would look dropped.
+            log = await call_jetstream(self._link, f"STREAM.INFO.{self._log}", {}, self._timeout_s)
+        except ApiError as error:
+            if error.number == STREAM_MISSING:
+                return []
+            raise
+        clock_offset_s = time() - _seconds(log["ts"])
+        if log["created"] != self._created:
+            self._created, self._events, self._next = log["created"], {}, {}
+        consumers, missing = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
+        if missing := [name for name in missing if "--" in name]:
+            raise StorageFailed(f"The servers that hold the consumer {missing[0]} do not answer.")
+        self._fetches, self._used = 0, set()
+        positions = {each["name"]: _consumer_position(each) for each in consumers if each["config"].get("durable_name")}
+        stored = set(positions)
+        for singleton in singletons:
+            for name in singleton.positions:
+                positions.pop(name, None)
+            positions |= {each.name: each for each in await self._singleton_positions(singleton, log)}
+        found: dict[str, DurableStatus] = {}
+        previous, self._next = self._next, {}
+        for position in sorted(positions.values(), key=lambda each: each.settled):
+            name, kind = split_consumer(position.name)
+            status = found.setdefault(name, DurableStatus(name=name))
+            status.types += [kind] if kind and kind not in status.types else []
+            status.consumers += [position.name] if position.name in stored else []
+            await self._add(status, position, log, clock_offset_s)
+            status.lost += await self._has_lost(position, previous.get(position.name), log)
+        self._events = {key: self._events[key] for key in self._used if key in self._events}
+        return [found[name] for name in sorted(found)]
+
+    async def _add(self, status: DurableStatus, position: _Position, log: Json, clock_offset_s: float) -> None:
+        status.waiting += position.unsettled + position.undelivered
+        status.pulling |= position.pulling
+        status.singleton = status.singleton or position.singleton
+        if position.active_s:
+            status.active_s = max(status.active_s, position.active_s + clock_offset_s)
+        if not position.unsettled + position.undelivered:
+            return
+        after = position.settled if position.unsettled else position.delivered
+        if oldest := await self._first_after(position.filters, after, log):
+            stored_s = oldest[1] + clock_offset_s
+            status.oldest_s = min(stored_s, status.oldest_s or stored_s)
+            status.at_risk = status.at_risk or _nearest_limit(oldest, log)
+
+    async def _has_lost(self, position: _Position, previous: tuple[object, int] | None, log: Json) -> bool:
+        """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
+        if position.progress is None:
+            return False
+        if position.undelivered and (event := await self._first_after(position.filters, position.delivered, log)):
+            self._next[position.name] = position.progress, event[0]
+        return previous is not None and previous[0] == position.progress and previous[1] < log["state"]["first_seq"]
+
+    async def _first_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> Event | None:
+        """Return the first event after a position, or None if there is none or this read has fetched enough."""
+        key = filters, sequence
+        self._used.add(key)
+        if (known := self._events.pop(key, None)) is None or known[0] < log["state"]["first_seq"]:
+            self._fetches += 1
+            known = await self._fetch(filters, sequence) if self._fetches <= MAX_FETCHES else None
+        if known is not None:
+            self._events[key] = known
+        return known
+
+    async def _fetch(self, filters: Iterable[str], sequence: int) -> Event | None:
+        after = self._link.transport.after
+        found = [await after(self._log, pattern, sequence, timeout_s=self._timeout_s) for pattern in filters]
+        return min(((event.sequence, event.time_s) for event in found if event is not None), default=None)
+
+    async def _singleton_positions(self, singleton: SingletonStatus, log: Json) -> list[_Position]:
+        return [
+            _Position(
+                name=name,
+                filters=each.filters,
+                settled=min(each.open, default=each.after + 1) - 1,
+                delivered=each.after,
+                unsettled=sum(sequence >= log["state"]["first_seq"] for sequence in each.open),
+                undelivered=await self._count_after(each.filters, each.after, log),
+                progress=None if singleton.node else singleton.active_s,  # A holder reads ahead of its checkpoint.
+                active_s=0.0,
+                pulling=bool(singleton.node),
+                singleton=singleton.name,
+            )
+            for name, each in singleton.positions.items()
+            if each.filters
+        ]
+
+    async def _count_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> int:
+        """Count the events after a position. Only a consumer can do that, so a temporary consumer is created."""
+        if sequence >= log["state"]["last_seq"] or await self._fetch(filters, sequence) is None:
+            return 0
+        consumer = f"{self._log}.{secrets.token_hex(8)}"
+        start = {"deliver_policy": "by_start_sequence", "opt_start_seq": sequence + 1, "filter_subjects": filters}
+        config = {**start, "ack_policy": "explicit", "num_replicas": 1, "mem_storage": True}
+        request = {"stream_name": self._log, "config": config}
+        created = await call_jetstream(self._link, f"CONSUMER.CREATE.{consumer}", request, self._timeout_s)
+        with suppress(StorageFailed):  # The server also deletes an unused consumer by itself.
+            await call_jetstream(self._link, f"CONSUMER.DELETE.{consumer}", {}, self._timeout_s)
+        return created["num_pending"]
+
+
+def split_consumer(consumer: str) -> tuple[str, str]:
+    """Return the durable name and the type of a consumer. The consumer of another program has no type."""
+    name, _, token = consumer.removesuffix("--returned").rpartition("--")
+    return (name, type_name(token)) if name else (consumer, "")
+
+
+def _consumer_position(info: Json) -> _Position:
+    config, delivered, settled = info["config"], info["delivered"], info["ack_floor"]
+    active = (_seconds(each["last_active"]) for each in (delivered, settled) if "last_active" in each)
+    return _Position(
+        name=info["name"],
+        filters=tuple(config.get("filter_subjects") or [config.get("filter_subject") or ">"]),
+        settled=settled["stream_seq"],
+        delivered=delivered["stream_seq"],
+        unsettled=info["num_ack_pending"],
+        undelivered=info["num_pending"],
+        progress=(info["created"], delivered["consumer_seq"]),
+        active_s=max(active, default=0.0),
+        pulling=bool(info["num_waiting"] or info.get("push_bound")),
+    )
+
+
+def _nearest_limit(event: Event, log: Json) -> str:
+    """Return the limit of which an event, together with all later events, has used `AT_RISK`, or an empty string."""
+    state, config = log["state"], log["config"]
+    later = min(1.0, (state["last_seq"] - event[0] + 1) / max(1, state["messages"]))
+    used = {
+        "max_bytes": later * state["bytes"] / config["max_bytes"],  # A limit of -1 means that there is none.
+        "max_messages": later * state["messages"] / config["max_msgs"],
+        "max_age_s": (_seconds(log["ts"]) - event[1]) * 1e9 / config["max_age"] if config["max_age"] else 0.0,
+    }
+    return next((limit for limit, share in used.items() if share >= AT_RISK), "")
+
+
+def _seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()

@@ -1,0 +1,433 @@
+"""The definition of each kind of problem.
+
+The dashboard, its notifications, ``ps`` and ``doctor`` take their texts from this table. ``make reference`` generates
+``monitoring/config/alerts.yml`` and docs/reference/problems.md from it. The keys of the table are the ``kind`` of a
+notification, and the names of alerts are used in users' routing, so neither may change.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class NodeRule:
+    """An alert rule over the metrics of nodes, which works without a dashboard. `summary` is a Prometheus template."""
+
+    alert: str
+    expression: str
+    summary: str
+    for_s: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProblemDefinition:
+    """A kind of problem.
+
+    Attributes:
+        label: One or two words for the card.
+        condition: When the problem exists.
+        explanation: What the problem means for the application.
+        alert: The name of the alert, or an empty string if the problem needs none.
+        unit: What the problem's count counts, or an empty string if it has no count.
+        source: The facts in which the problem is found. While they cannot be read, the problem is not over.
+        for_s: How long the condition must hold, so that a restart or an election is not reported.
+        dismissible: Whether the problem may never end by itself.
+    """
+
+    label: str
+    condition: str
+    explanation: str
+    remedy: str
+    alert: str
+    source: str
+    unit: str = ""
+    severe: bool = True
+    for_s: float = 0.0
+    dismissible: bool = False
+    node_rules: tuple[NodeRule, ...] = ()
+
+
+_AGENT = "{{ $labels.agent_class }} on {{ $labels.instance }}"
+_BEHAVIOR = "{{ $labels.agent_class }}.{{ $labels.behavior }}"
+_FAILED = 'agentbus_messages_total{outcome="failed"}'
+
+
+def _failing_calls(kind: str) -> ProblemDefinition:
+    alert = f"Agentbus{kind.title()}Fails"
+    share = f"rate(agentbus_{kind}_failures_total[5m]) / rate(agentbus_{kind}_calls_total[5m]) > 0.2"
+    summary = f"More than 20% of the calls of the {kind} {{{{ $labels.{kind} }}}} fail."
+    return ProblemDefinition(
+        label=kind.title(),
+        condition=f"A call of a {kind} has failed within the last 5 minutes.",
+        explanation=f"The turns that need this {kind} fail, or continue without its result.",
+        remedy=f"Check the {kind} and the services that it calls.",
+        alert=alert,
+        source="History",
+        unit="failure",
+        node_rules=(NodeRule(alert, share, summary, 300),),
+    )
+
+
+DEFINITIONS = {
+    "broker": ProblemDefinition(
+        label="Broker",
+        condition="The dashboard has no connection to any server.",
+        explanation="If the nodes cannot reach the broker either, no messages are delivered.",
+        remedy="Start the servers, or repair the network between them and the dashboard.",
+        alert="AgentbusBrokerUnreachable",
+        source="",
+        for_s=10,
+        node_rules=(
+            NodeRule(
+                "AgentbusDisconnected",
+                "agentbus_node_connected == 0",
+                "{{ $labels.instance }} cannot reach the broker.",
+                60,
+            ),
+        ),
+    ),
+    "unreadable": ProblemDefinition(
+        label="Monitoring",
+        condition="The dashboard cannot read some facts, for example because it lacks a permission.",
+        explanation="Problems that appear in these facts are not reported.",
+        remedy="Use an identity with the role operator. If an older version created the realm, run agentbus realm push.",
+        alert="AgentbusMonitoringIncomplete",
+        source="",
+        severe=False,
+        for_s=30,
+        node_rules=(
+            NodeRule(
+                "AgentbusDashboardDown",
+                "up == 0 and on (job, instance) max_over_time(agentbus_realm_connected[1d])",
+                "The dashboard on {{ $labels.instance }} does not answer, so the realm's alerts cannot fire.",
+                60,
+            ),
+        ),
+    ),
+    "server": ProblemDefinition(
+        label="Server",
+        condition="A server of the cluster, or its replicas, do not answer.",
+        explanation="The cluster stops storing data when it has lost half of its servers.",
+        remedy="Start the server. If it is running, read its log, and check its routes and its free disk space.",
+        alert="AgentbusServerDown",
+        source="Servers",
+        for_s=10,
+    ),
+    "unavailable": ProblemDefinition(
+        label="Stream",
+        condition="A stream has no leader.",
+        explanation="Nothing can be stored in the stream, or read from it.",
+        remedy="Start the servers that hold the stream's replicas. agentbus cluster lists them.",
+        alert="AgentbusStreamUnavailable",
+        source="Servers",
+        unit="stream",
+        for_s=20,
+    ),
+    "replicas": ProblemDefinition(
+        label="Replicas",
+        condition="A stream has fewer replicas than the cluster allows, up to three.",
+        explanation="The loss of one server can stop these streams, or lose their data.",
+        remedy="Add replicas with agentbus cluster --replicas 3.",
+        alert="AgentbusTooFewReplicas",
+        source="Servers",
+        unit="stream",
+        severe=False,
+        for_s=10,
+        dismissible=True,
+    ),
+    "uplink": ProblemDefinition(
+        label="Uplink",
+        condition="The hub and a site cannot reach each other.",
+        explanation="Durable events wait in the outboxes. Requests and live events do not cross the uplink.",
+        remedy="Check the site's server and its network. agentbus site ls shows the uplinks.",
+        alert="AgentbusUplinkDown",
+        source="Sites",
+        for_s=10,
+    ),
+    "expiry": ProblemDefinition(
+        label="Expiry",
+        condition="A certificate or an identity expires within 30 days, and nothing renews it or its renewal is late.",
+        explanation="After that date, the broker and the nodes that use it cannot connect to each other.",
+        remedy="Renew it. agentbus doctor DIR lists the commands.",
+        alert="AgentbusExpiresSoon",
+        source="Expiry dates",
+        severe=False,
+        dismissible=True,
+    ),
+    "expired": ProblemDefinition(
+        label="Expired",
+        condition="Such a certificate or identity has expired.",
+        explanation="The broker and the nodes that use it cannot connect to each other.",
+        remedy="Renew it. agentbus doctor DIR lists the commands.",
+        alert="AgentbusExpired",
+        source="Expiry dates",
+        dismissible=True,
+    ),
+    "no_subscriber": ProblemDefinition(
+        label="No subscriber",
+        condition="Events wait for a durable name to which no agent subscribes.",
+        explanation="The events are dropped when the stream reaches its size limit or its age limit.",
+        remedy="Start an agent with this durable name. If the name is no longer used, run agentbus durable rm NAME.",
+        alert="AgentbusNoSubscriber",
+        source="Durable names",
+        unit="waiting event",
+        for_s=15,
+    ),
+    "at_risk": ProblemDefinition(
+        label="At risk",
+        condition="The oldest unhandled event of a durable name has used 80% of a limit of the stream.",
+        explanation="The stream drops its oldest events at its limits, whether or not they were handled.",
+        remedy="Start more subscribers, or enlarge the stream with agentbus cluster --max-bytes log=SIZE.",
+        alert="AgentbusEventsAtRisk",
+        source="Durable names",
+        unit="waiting event",
+        for_s=15,
+    ),
+    "lost": ProblemDefinition(
+        label="Lost events",
+        condition="Within the last 24 hours, a stream has dropped durable events before they were handled.",
+        explanation="These events will not be delivered. More events may have been lost than were counted.",
+        remedy="Publish the events again. Then raise the stream's limits, or start more subscribers.",
+        alert="AgentbusEventsLost",
+        source="History",
+        unit="counted event",
+        dismissible=True,
+        node_rules=(
+            NodeRule(
+                "AgentbusEventsLost",
+                "agentbus_lost_events_total > 0",
+                f"The stream dropped events before {_BEHAVIOR} handled them.",
+            ),
+        ),
+    ),
+    "dropped": ProblemDefinition(
+        label="Dropped",
+        condition="An agent has dropped messages within the last 5 minutes.",
+        explanation="A mailbox was full, or a sender exceeded its rate limit.",
+        remedy="Start more instances of the agent, enlarge its mailbox, or make the events durable.",
+        alert="AgentbusMessagesDropped",
+        source="Agents",
+        unit="message",
+        severe=False,
+        node_rules=(
+            NodeRule(
+                "AgentbusMessagesDropped",
+                'increase(agentbus_messages_total{outcome="dropped"}[10m]) > 0',
+                f"{_BEHAVIOR} on {{{{ $labels.instance }}}} drops messages.",
+            ),
+        ),
+    ),
+    "backlog": ProblemDefinition(
+        label="Backlog",
+        condition="At least 10 messages wait for a running agent, and their number has grown for 10 s.",
+        explanation="Messages arrive faster than the handlers finish.",
+        remedy="Speed up the handler, raise its concurrency, or start more instances of the agent.",
+        alert="AgentbusBacklogGrows",
+        source="Agents",
+        unit="waiting message",
+        severe=False,
+        node_rules=(
+            NodeRule(
+                "AgentbusQueueGrows",
+                "deriv(agentbus_queued_messages[5m]) > 0 and agentbus_queued_messages > 10",
+                f"The mailboxes of {_AGENT} keep growing.",
+                600,
+            ),
+            NodeRule(  # All members of a durable name report the same backlog.
+                "AgentbusBacklogGrows",
+                "max by (job, durable) (deriv(agentbus_durable_waiting_events[5m])) > 0"
+                " and max by (job, durable) (agentbus_durable_waiting_events) > 10",
+                "The backlog of {{ $labels.durable }} keeps growing.",
+                600,
+            ),
+        ),
+    ),
+    "cannot_store": ProblemDefinition(
+        label="Storage",
+        condition="A node is connected, but its writes to a stream or a bucket have failed for 15 s.",
+        explanation="The node's durable events, checkpoints or sessions are not stored.",
+        remedy="If the stream is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers.",
+        alert="AgentbusCannotStore",
+        source="Agents",
+        node_rules=(
+            NodeRule(
+                "AgentbusCannotStore",
+                "increase(agentbus_node_storage_outages_total[5m]) > 0",
+                "{{ $labels.instance }} is connected to a cluster, but could not store data.",
+            ),
+        ),
+    ),
+    "checkpoint": ProblemDefinition(
+        label="Old checkpoint",
+        condition="A running agent's checkpoint is 30 s overdue. An unchanged state needs no checkpoint.",
+        explanation="A crash would lose or repeat the agent's work since its last checkpoint.",
+        remedy="Remove the cause of the error. Without an error, look for a handler that does not return.",
+        alert="AgentbusCheckpointOld",
+        source="Agents",
+    ),
+    "singleton": ProblemDefinition(
+        label="Singleton",
+        condition="No node runs a singleton that has a standby, has waiting events, or ran within the last 24 hours.",
+        explanation="Requests to the agent fail, and its durable events wait.",
+        remedy="Start a node with this agent. If one is running, its log shows why the agent cannot start.",
+        alert="AgentbusSingletonNotRunning",
+        source="Durable names",
+        for_s=15,
+        dismissible=True,
+    ),
+    "crash_loop": ProblemDefinition(
+        label="Crash loop",
+        condition="A program has ended three times without an orderly stop, with less than 5 minutes in between.",
+        explanation="The process is killed or crashes soon after each start, so it does little or no work.",
+        remedy="Read the log and the exit status of the process. SIGKILL often means that it ran out of memory.",
+        alert="AgentbusCrashLoop",
+        source="History",
+        unit="time",
+        node_rules=(
+            NodeRule(
+                "AgentbusCrashLoop",
+                "increase(agentbus_worker_restarts_total[5m]) > 2",
+                "Worker {{ $labels.worker }} on {{ $labels.instance }} keeps crashing.",
+            ),
+            NodeRule(
+                "AgentbusWorkersDown",
+                "sum by (job, instance) (agentbus_worker_up) == 0",
+                "No worker process on {{ $labels.instance }} answers.",
+                60,
+            ),
+        ),
+    ),
+    "crash": ProblemDefinition(
+        label="Crashed",
+        condition="Within the last 5 minutes, a node has started again without an orderly stop.",
+        explanation="The node runs again. Its live messages and unsaved state were lost.",
+        remedy="Read the log and the exit status of the earlier process.",
+        alert="AgentbusNodeCrashed",
+        source="History",
+        unit="time",
+        severe=False,
+    ),
+    "vanished": ProblemDefinition(
+        label="Vanished",
+        condition="A node has started and has not stopped, but has not answered two polls in a row.",
+        explanation="The process has died or hangs, or its network is down.",
+        remedy="Check the process and its machine. If the node will not return, dismiss this problem.",
+        alert="AgentbusNodeVanished",
+        source="Agents",
+        unit="unanswered round",
+        dismissible=True,
+    ),
+    "fault": ProblemDefinition(
+        label="Fault",
+        condition="The other nodes agree that a node is faulty, for example slow.",
+        explanation="The node's agents get less work, or none, until the fault is healed.",
+        remedy="Follow the steps of healing on the Nodes page, or with agentbus heal.",
+        alert="AgentbusNodeFaulty",
+        source="Agents",
+        unit="report",
+    ),
+    "given_up": ProblemDefinition(
+        label="Given up",
+        condition="An agent has failed, and its node has stopped restarting it.",
+        explanation="The agent handles no messages on this node.",
+        remedy="Fix the error, and restart the node.",
+        alert="AgentbusAgentGivenUp",
+        source="History",
+        unit="failure",
+        dismissible=True,
+        node_rules=(
+            NodeRule("AgentbusAgentGivenUp", 'agentbus_agents{state="failed"} > 0', f"Supervision has given up {_AGENT}."),
+        ),
+    ),
+    "failure": ProblemDefinition(
+        label="Failing",
+        condition="A handler has raised an exception within the last 5 minutes. An AgentBusError does not count.",
+        explanation="The handler's requests fail. Its durable events are retried, and then become dead letters.",
+        remedy="Fix the error that the traceback shows. Then retry the dead letters, if there are any.",
+        alert="AgentbusHandlersFail",
+        source="History",
+        unit="failure",
+        node_rules=(
+            NodeRule(  # The rate of failures is more than twice the rate of the hour before.
+                "AgentbusHandlersFail",
+                f"rate({_FAILED}[5m]) > 2 * (rate({_FAILED}[1h] offset 15m) or 0 * {_FAILED})",
+                f"{_BEHAVIOR} on {{{{ $labels.instance }}}} fails more than usual.",
+                120,
+            ),
+        ),
+    ),
+    "restart": ProblemDefinition(
+        label="Restarting",
+        condition="Supervision has restarted an agent within the last 5 minutes.",
+        explanation="Each restart resets the agent's state, and cancels its running handlers.",
+        remedy="Fix the error that the traceback shows.",
+        alert="AgentbusAgentRestarts",
+        source="History",
+        unit="restart",
+        node_rules=(
+            NodeRule(
+                "AgentbusAgentRestarts",
+                "increase(agentbus_restarts_total[10m]) > 0",
+                f"{_AGENT} fails and is restarted.",
+            ),
+        ),
+    ),
+    "retried": ProblemDefinition(
+        label="Retried",
+        condition="Durable events have been retried for 10 s, or have failed three times on average.",
+        explanation="The events become dead letters after their last attempt.",
+        remedy="Fix the error, or the service that the handler calls.",
+        alert="AgentbusEventsRetried",
+        source="Agents",
+        unit="event",
+        severe=False,
+        node_rules=(
+            NodeRule(
+                "AgentbusEventsRetried",
+                "max by (job, durable) (agentbus_durable_retrying_events) > 0",
+                "Events of {{ $labels.durable }} have been retried for 15 minutes.",
+                900,
+            ),
+        ),
+    ),
+    "dead": ProblemDefinition(
+        label="Dead letters",
+        condition="A behavior has dead letters.",
+        explanation="These durable events have failed in all their attempts, and wait for you.",
+        remedy="Fix the handler, and then retry or drop the letters, here or with agentbus dead.",
+        alert="AgentbusDeadLetters",
+        source="Dead letters",
+        unit="letter",
+        severe=False,
+        node_rules=(
+            NodeRule(
+                "AgentbusDeadLetters",
+                "increase(agentbus_dead_letters_total[10m]) > 0",
+                f"{_BEHAVIOR} has new dead letters.",
+            ),
+        ),
+    ),
+    "tool_failure": _failing_calls("tool"),
+    "model_failure": _failing_calls("model"),
+    "approval": ProblemDefinition(
+        label="Approval",
+        condition="A call waits for approval.",
+        explanation="The call is refused if nobody decides in time.",
+        remedy="Approve or refuse the call, here or with agentbus approve.",
+        alert="",
+        source="Approvals",
+        unit="call",
+        severe=False,
+    ),
+    "budget": ProblemDefinition(
+        label="Budget",
+        condition="80% of a budget is spent. For a budget per session or per turn, one session or turn is enough.",
+        explanation="Model calls are refused when the budget is spent.",
+        remedy="Raise the limit, or look for unusual spending on the Conversations page.",
+        alert="AgentbusBudgetNearlySpent",
+        source="Budgets",
+        unit="account",
+        severe=False,
+    ),
+}

@@ -1,0 +1,112 @@
+"""Turn the symptoms that are found into a list with one entry for each cause. This module does no I/O.
+
+One bug shows in several ways: its handler fails, its events are retried, and they become dead letters. Each symptom
+therefore names the problems that would explain it. If one of those problems exists, the symptom is listed as its effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from ._problem_definitions import DEFINITIONS, ProblemDefinition
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    """Something that needs attention.
+
+    Attributes:
+        key: The kind, a slash and the subject. The key and the title stay the same while the problem lasts.
+        since_s: When the problem started, or 0 if only the tracker can know that.
+        count: How often it has occurred, or how much it affects.
+        error, stack: The latest error, or other details.
+        view: The name and the parameters of the dashboard's view with the details.
+        own_remedy, own_for_s: These replace the values of the definition.
+        causes: The keys of the problems that would explain this one, the most likely first.
+        cause: The key of the problem at the root of those, or an empty string. The tracker sets this.
+    """
+
+    key: str
+    title: str
+    view: tuple[str, dict[str, str]]
+    since_s: float = 0.0
+    count: int = 1
+    error: str = ""
+    stack: str = ""
+    agent: str = ""
+    own_remedy: str = ""
+    own_for_s: float = 0.0
+    causes: tuple[str, ...] = ()
+    cause: str = ""
+
+    @property
+    def kind(self) -> str:
+        return self.key.partition("/")[0]
+
+    @property
+    def definition(self) -> ProblemDefinition:
+        return DEFINITIONS[self.kind]
+
+    @property
+    def remedy(self) -> str:
+        return self.own_remedy or self.definition.remedy
+
+    @property
+    def amount(self) -> str:
+        unit = self.definition.unit
+        return f"{self.count:,} {unit}{'s' * (self.count != 1)}" if unit else ""
+
+    @property
+    def summary(self) -> str:
+        """The title with the amount."""
+        return f"{self.title} ({self.amount})" if self.amount else self.title
+
+    @property
+    def reported(self) -> bool:
+        """Whether the problem gets its own notification and alert. A loss does so even if its cause is known."""
+        return not self.cause or self.kind == "lost"
+
+
+class ProblemTracker:
+    """Remembers when each symptom was first found."""
+
+    def __init__(self) -> None:
+        self._first: dict[str, tuple[float, float]] = {}  # when each was first found, and from when its delay counts
+
+    def update(
+        self, symptoms: Iterable[Problem], now_s: float, *, first_look: bool, dismissed: Mapping[str, float]
+    ) -> list[Problem]:
+        """Return the problems that have lasted long enough, the severe ones first, and among those the newest first.
+
+        Args:
+            first_look: Whether the facts were not watched until now. A problem may then have lasted for any time.
+            dismissed: When each problem was dismissed. It stays hidden, with its effects, unless it starts again.
+        """
+        found = {each.key: each for each in symptoms}
+        self._first = {
+            key: self._first.get(key) or (now_s, each.since_s if first_look else now_s) for key, each in found.items()
+        }
+        lasting = {
+            key: each
+            for key, each in found.items()
+            if (delay_s := each.own_for_s or each.definition.for_s) <= 0 or now_s - self._first[key][1] >= delay_s
+        }
+        hidden = {key for key, at_s in dismissed.items() if key in lasting and lasting[key].since_s <= at_s}
+        listed: list[Problem] = []
+        for key, each in lasting.items():
+            root = _root(key, lasting)
+            if key not in hidden and (root not in hidden or each.kind == "lost"):
+                cause = "" if root == key or root in hidden else root
+                listed.append(replace(each, cause=cause, since_s=each.since_s or self._first[key][0]))
+        return sorted(listed, key=lambda each: (not each.definition.severe, -each.since_s))
+
+
+def _root(key: str, problems: Mapping[str, Problem]) -> str:
+    """Follow the causes of a problem as far as they exist. In a cycle, the smallest key is the root."""
+    path = [key]
+    while cause := next((each for each in problems[path[-1]].causes if each in problems and each != path[-1]), ""):
+        if cause in path:
+            return min(path[path.index(cause) :])
+        path.append(cause)
+    return path[-1]

@@ -1,0 +1,94 @@
+"""Read the state of the uplinks between a hub and its sites, from either side."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from time import time
+
+from ..errors import StorageFailed
+from ..messaging._site_placement import Placement, in_domain, outbox_name, site_of
+from ..transports._domains import DomainTransport, SourceState, StreamLayout
+from ..transports._interface import Transport
+
+ASK_S = 1.5
+"""Seconds to wait for the other end of an uplink."""
+_NEVER = SourceState(0, inf)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UplinkStatus:
+    """The state of a site's uplink.
+
+    Attributes:
+        link: "up", "down", or "resuming" while the servers are connected but have not resumed copying.
+        silent_s: Seconds since the last contact. It is infinite if there was none since the server started.
+        at_site, at_hub: The events that wait in the outbox of each end, or None if this is unknown.
+    """
+
+    site: str
+    link: str
+    silent_s: float
+    at_site: int | None
+    at_hub: int | None
+
+
+async def uplink_status(transport: Transport, realm: str, place: Placement, other: str) -> UplinkStatus:
+    """Return the state of the uplink between the transport's place and the domain `other`."""
+    log = f"agentbus_{realm}_log"
+    own = await _layout(transport, place.domain, log)
+    incoming = own.sources.get(other, _NEVER) if own is not None else _NEVER
+    try:
+        far = await _layout(transport, other, log)
+    except StorageFailed:
+        link, there = "down", None
+        here = await _waiting(transport, realm, place.domain, SourceState(0, incoming.silent_s), reachable=False)
+    else:
+        outgoing = far.sources.get(place.domain, _NEVER) if far is not None else _NEVER
+        link = "up" if incoming.active and outgoing.active else "resuming"
+        here = await _waiting(transport, realm, place.domain, outgoing)
+        there = await _waiting(transport, realm, other, incoming) if place.at_hub or incoming.active else None
+    at_site, at_hub = (there, here) if place.at_hub else (here, there)
+    site = other if place.at_hub else place.domain
+    return UplinkStatus(site=site, link=link, silent_s=incoming.silent_s, at_site=at_site, at_hub=at_hub)
+
+
+async def reaches(transport: Transport, realm: str, domain: str) -> bool:
+    """Return whether the JetStream of another place answers."""
+    try:
+        await _layout(transport, domain, outbox_name(realm))
+    except StorageFailed:
+        return False
+    return True
+
+
+async def _layout(transport: Transport, domain: str, stream: str) -> StreamLayout | None:
+    there = in_domain(transport, domain)
+    assert isinstance(there, DomainTransport)
+    return await there.stream_layout(stream, timeout_s=5.0 if domain == site_of(transport) else ASK_S)
+
+
+async def _waiting(
+    transport: Transport, realm: str, domain: str, copy: SourceState, *, reachable: bool = True
+) -> int | None:
+    """Return the number of events in a place's outbox that the other end has not copied.
+
+    nats-server knows the number only while it copies. Otherwise, the events since the last contact are counted.
+    """
+    if reachable and copy.active:
+        return copy.lag
+    outbox, there, since_s = outbox_name(realm), in_domain(transport, domain), time() - copy.silent_s
+    try:
+        layout = await _layout(transport, domain, outbox)
+        if layout is None or not layout.state.messages:
+            return 0
+        if copy.silent_s == inf:
+            return None
+        low, high = layout.state.first, layout.state.last + 1
+        while low < high:  # Find the first event that was stored after the last contact.
+            middle = (low + high) // 2
+            event = await there.after(outbox, f"{realm}.>", middle - 1)
+            low, high = (middle + 1, high) if event is not None and event.time_s < since_s else (low, middle)
+    except StorageFailed:
+        return None
+    return copy.lag + layout.state.last + 1 - low
