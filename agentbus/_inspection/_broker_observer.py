@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 PARTS = ("Servers", "Durable names", "Sites", "Expiry dates")
 TIMEOUT_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
+PERMIT = "Use an identity with the role operator. If an older version created the realm, run agentbus realm push."
 REGISTER_S = 300.0
 """Seconds between two reads of the register of members."""
 
@@ -61,17 +62,25 @@ class BrokerObserver:
         self.denied: set[str] = set()
 
     async def read(self, parts: Collection[str] = PARTS) -> None:
-        """Read the servers and streams, which the other parts need, and then those of the other parts that are named."""
+        """Read these parts. The other parts need the streams, which are read with the servers."""
         readers = self._read_servers, self._read_durables, self._read_uplinks, self._read_expiries
-        first, *others = zip(PARTS, readers, strict=True)
-        await self._attempt(*first)
-        await asyncio.gather(*(self._attempt(part, read) for part, read in others if part in parts))
+        wanted = [(part, read) for part, read in zip(PARTS, readers, strict=True) if part in parts]
+        for group in (wanted[:1], wanted[1:]):
+            await asyncio.gather(*(self._attempt(part, read) for part, read in group))
+
+    def blind_spots(self) -> dict[str, str]:
+        """Return the names of the unreadable parts as one phrase, for each error."""
+        parts: dict[str, list[str]] = {}
+        for part, error in self.unreadable.items():
+            parts.setdefault(error, []).append(part.lower())
+        return {error: " and ".join(names).capitalize() for error, names in parts.items()}
 
     async def _attempt(self, part: str, read: Callable[[], Awaitable[None]]) -> None:
         try:
             await read()
         except AgentBusError as error:
-            self.unreadable[part] = str(error)
+            known = part != "Servers" and str(error) == self.unreadable.get("Servers")
+            self.unreadable[part] = f"{error}. {PERMIT}" if isinstance(error, Unauthorized) and not known else str(error)
             (self.denied.add if isinstance(error, Unauthorized) else self.denied.discard)(part)
         else:
             self.unreadable.pop(part, None)

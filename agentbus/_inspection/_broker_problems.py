@@ -10,7 +10,7 @@ from typing import Protocol
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
-from ._problem_tracking import Problem
+from ._problem_tracking import Problem, ProblemTracker
 
 NOTICE_S = 30 * 86400
 """An expiry is a problem this many seconds before its date."""
@@ -58,6 +58,12 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
                 error=" ".join(f"Events that wait at {place}: {count:,}." for place, count in waiting.items() if count),
                 view=VIEW,
             )
+
+
+def current_causes(broker: BrokerObserver, services: Collection[Service], now_s: float) -> list[Problem]:
+    """Return the problems without their effects, for a command that reads the broker only once."""
+    found = ProblemTracker().update(broker_problems(broker, services, now_s), now_s, first_look=True, dismissed={})
+    return [problem for problem in found if not problem.cause]
 
 
 def _servers(broker: BrokerObserver) -> Iterator[Problem]:

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ..observability._counters import Backlog, ModelCounters, RunningTurn, ToolCounters
+from ..observability._counters import Backlog, ModelCounters, Outage, RunningTurn, ToolCounters
 from ..observability._process_usage import ProcessUsage
 
-V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn, ProcessUsage)
+V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn, ProcessUsage, Outage)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +66,7 @@ class Service:
         counters: the counts of each behavior, by name.
         tools, models, durables, turns: see `AgentStatistics`.
         process: the host, CPU time and memory of the node's process. Older nodes do not report them.
+        outages: the failing writes of the node (``storage``), and the agent's overdue ``checkpoint``.
     """
 
     id: str
@@ -93,6 +94,7 @@ class Service:
     durables: Mapping[str, Backlog] = field(default_factory=dict[str, Backlog])
     turns: tuple[RunningTurn, ...] = ()
     process: ProcessUsage = field(default_factory=ProcessUsage)
+    outages: Mapping[str, Outage] = field(default_factory=dict[str, Outage])
 
     def uptime_s(self, now: datetime) -> float | None:
         """Return the seconds since the service started. This compares the clocks of two machines."""
@@ -162,6 +164,7 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         durables=_by_name(Backlog, _mapping(data, "durables")),
         turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
         process=_value(ProcessUsage, _mapping(data, "process")),
+        outages=_by_name(Outage, _mapping(data, "outages")),
     )
 
 

@@ -36,6 +36,7 @@ COMMANDS = {
     "doctor": "check a realm after an upgrade, and show how to fix each problem",
     "heal": "show the self-healing log, or preview the actions for a fault",
     "dead": "list, retry and delete dead letters (durable events that failed)",
+    "durable": "list the durable names with their backlogs, or delete a name",
     "approve": "list the calls that need human approval, and approve or reject them",
     "vote": "list open proposals, vote on them, and verify decisions",
     "budget": "show language-model spending, and free stale budget reservations",

@@ -1,6 +1,6 @@
 """Monitors the realm's streams for durable events.
 
-The monitor warns when a stream is nearly full, reports events that were dropped before they were handled, and removes
+The monitor warns when a stream is nearly full of unhandled events, reports events that were dropped before they were handled, and removes
 payloads and age limits that are not needed.
 """
 
@@ -89,13 +89,16 @@ class StreamMonitor:
 
     async def _look_at_log(self, transport: Inspecting) -> None:
         state = await transport.stream_state(self._streams.log)
-        setting, _ = state.fullest
+        for consumer in list(self._readers):
+            await self._look_at(state, consumer)
+        # A log that is full of handled events is normal, so only the events from the oldest waiting one on count.
+        oldest = min((each.oldest_waiting or state.last + 1 for each, _ in self._readers.values()), default=state.last + 1)
+        setting, share = state.fullest
+        share *= min(1.0, (state.last + 1 - oldest) / max(1, state.messages))
         remedy = f"raise {setting} by Node(durable=StreamLimits({setting}=...)); in a realm, by Enroller(streams=...)"
         if setting == "max_bytes":
             remedy = f"raise max_bytes with {self._streams.subjects.command('cluster --max-bytes log=SIZE')}"
-        self._warn(self._streams.log, state, f"when it is full the oldest events are dropped, handled or not: {remedy}")
-        for consumer in list(self._readers):
-            await self._look_at(state, consumer)
+        self._warn(self._streams.log, setting, share, f"unhandled events will be dropped. Add subscribers, or {remedy}")
 
     async def _look_at(self, state: StreamState, consumer: str) -> None:
         """Report events that the log dropped before a consumer received them."""
@@ -116,11 +119,10 @@ class StreamMonitor:
         remedy = f"drop or retry dead letters: {self._streams.subjects.command('dead ls')}"
         if state.fullest[0] == "max_bytes":
             remedy += f", or enlarge the stream: {self._streams.subjects.command('cluster --max-bytes dead=SIZE')}"
-        self._warn(self._streams.dead, state, remedy)
+        self._warn(self._streams.dead, *state.fullest, remedy)
         await self._expiry.check(transport, state.limits.max_age_s)
 
-    def _warn(self, stream: str, state: StreamState, remedy: str) -> None:
-        setting, share = state.fullest
+    def _warn(self, stream: str, setting: str, share: float, remedy: str) -> None:
         if share >= NEARLY_FULL and stream not in self._full:
             self._full.add(stream)
             self._log.warning("a stream is nearly full", stream=stream, full=f"{share:.0%} of {setting}", remedy=remedy)

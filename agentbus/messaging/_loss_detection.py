@@ -58,6 +58,11 @@ class LossDetector:
         self._full_at = 0  # the value of `_received` at which the subscriber may have run out of room
         self._checked_s = 0.0
 
+    @property
+    def oldest_waiting(self) -> int:
+        """The sequence number of the oldest event that waited at the last check, or 0."""
+        return self._waiting.first if self._waiting is not None else 0
+
     def subscribe(self, received: Callable[[], int]) -> None:
         """Note that this node starts to consume. `received` returns the number of events that have arrived so far."""
         self._received, self._full_at = received, 0

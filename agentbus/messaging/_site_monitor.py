@@ -21,7 +21,8 @@ from ..errors import AgentBusError, StorageFailed
 from ..transports._domains import DomainTransport, SourceState, StreamLayout
 from ._bus import Bus
 from ._durable_streams import DurableStreams
-from ._site_placement import Placement, in_domain, outbox_name
+from ._realm_event_history import HistoryWriter
+from ._site_placement import Placement, in_domain, outbox_name, site_of
 
 PROBE_S = 60.0
 """Seconds between two probes."""
@@ -143,6 +144,7 @@ class SiteMonitor:
 
     def _report(self, outbox: StreamLayout, other: str, count: int) -> None:
         self._bus.counters.lost += count
+        self._bus.shared(HistoryWriter).add("lost", name=f"the uplink from {site_of(self._bus.transport)} to {other}", count=count)
         setting, share = outbox.state.fullest
         setting = setting if share > 0.5 else "max_age_s"
         self._log.error(

@@ -22,6 +22,7 @@ from ..bidding._decision_history import DecisionHistory, written
 from ..errors import AgentBusError
 from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
+from ..observability._counters import Outage
 from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
 from ..transports._interface import Headers, Subscription, Transport
@@ -205,8 +206,18 @@ class DiscoveryService:
             return
         info = self.info(cell)
         if identity in ("", info.id):
+            if verb == "STATS" and (outages := self._outages(cell)):
+                more = {**more, "outages": outages}
             with suppress(AgentBusError):  # the connection is lost, or the reply is too large
                 self._transport.send(reply, response(verb, info, cell.statistics(), count, more))
+
+    def _outages(self, cell: AgentRunner) -> dict[str, object]:
+        """Returns what the agent cannot store. The history cannot carry that, because it is stored as well."""
+        found: dict[str, Outage | None] = {
+            "storage": getattr(self._transport, "write_outage", None),
+            "checkpoint": cell.unsaved.outage() if cell.unsaved is not None and cell.running else None,
+        }
+        return {name: asdict(outage) for name, outage in found.items() if outage is not None}
 
     def _may_answer(self, reply: str) -> bool:
         return bool(reply) and (not self._inboxes_only or Subjects(self._realm).is_inbox(reply))

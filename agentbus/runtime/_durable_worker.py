@@ -42,6 +42,7 @@ from ..errors import (
     StorageFailed,
     Unauthorized,
 )
+from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._dead_letters import bury
 from ..messaging._delivery_attempt_store import AttemptStore
 from ..messaging._inbound_message import Inbound
@@ -477,6 +478,8 @@ class DurableWorker(BehaviorWorker):
     def lost(self, count: int) -> None:
         """Counts events that the stream dropped because of its limits before they were delivered."""
         self.counters.lost += count
+        if count:
+            self.host.port.bus.shared(HistoryWriter).add("lost", agent=self.host.name, name=self.durable, count=count)
 
     # -- dead letters ----------------------------------------------------------------------------------------------
 

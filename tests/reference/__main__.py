@@ -1,4 +1,4 @@
-"""``python -m tests.reference``: writes docs/reference/; with ``--check`` says whether it is up to date."""
+"""``python -m tests.reference``: writes docs/reference/ and alerts.yml; with ``--check`` says whether it is up to date."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 
 from .api import ROOT
 from .pages import everything
+from .problems import ALERTS, alert_rules
 
 FOLDER = ROOT / "docs" / "reference"
 
@@ -26,6 +27,7 @@ def main(words: list[str]) -> int:
             sys.stderr.write(f"docs/reference/{name}: not what the code says: run `make reference`\n")
         sys.stdout.write(f"reference: {len(pages)} pages, {len(wrong)} out of date\n")
         return 1 if wrong else 0
+    ALERTS.write_text(alert_rules())  # tests/monitoring compares this file
     FOLDER.mkdir(exist_ok=True)
     for name in wrong:
         if name in pages:

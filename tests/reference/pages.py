@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from importlib import import_module
 
-from . import commands, environment, errors
+from . import commands, environment, errors, problems
 from .api import of, said_of, written
 from .markdown import code, table, text
 
@@ -280,6 +280,7 @@ OTHERS: Mapping[str, tuple[str, Callable[[], Iterator[str]]]] = {
     "errors": ("every error, its code, its cause and a remedy", errors.page),
     "commands": ("the commands of `agentbus` with their options", commands.page),
     "environment": ("environment variables", environment.page),
+    "problems": ("every problem that monitoring reports, with its condition, alert and remedy", problems.page),
 }
 
 

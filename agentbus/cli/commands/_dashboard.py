@@ -1,4 +1,4 @@
-"""Serve a web page that shows a realm's problems, nodes and conversations, and its history of the last 24 hours.
+"""Serve a web page that shows a realm's problems, broker, nodes, conversations and history, and metrics for Prometheus.
 
 On the page you can retry or delete dead letters (durable events that failed), and cancel durable turns. With --key, you
 can also approve or reject the calls that need human approval. Open the link that the command prints. The link contains
@@ -39,6 +39,7 @@ def configure(parser: ArgumentParser) -> None:
         "--read-only", action="store_true", help="only show information, without the controls that change anything"
     )
     parser.add_argument("--notify", metavar="URL", help="post each new problem to this webhook, as JSON")
+    parser.add_argument("--notify-resolved", action="store_true", help="with --notify: also post the end of a problem")
     parser.add_argument(
         "--key", metavar="FILE", help="the file with the key that signs approvals; the file's mode must be 0600"
     )
@@ -52,6 +53,8 @@ def configure(parser: ArgumentParser) -> None:
 def execute(arguments: Namespace) -> int:
     if arguments.read_only and (arguments.key or arguments.enrolment):
         raise UsageError("--read-only removes the controls that need --key. Leave out one of them")
+    if arguments.notify_resolved and not arguments.notify:
+        raise UsageError("--notify-resolved needs a webhook. Add --notify URL")
     asyncio.run(serve(arguments))
     return 0
 
@@ -61,13 +64,16 @@ async def serve(arguments: Namespace) -> None:
     from agentbus._web import is_loopback  # These two need the extra.
     from agentbus.monitoring._dashboard import Dashboard
 
-    options = {name: getattr(arguments, name) for name in ("identity", "host", "port", "read_only", "notify")}
+    names = "identity", "host", "port", "read_only", "notify", "notify_resolved"
+    options = {name: getattr(arguments, name) for name in names}
     options |= _approval_options(arguments)
     async with a_node(arguments) as node, Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
         if arguments.json:
-            output.record({"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url})
+            addresses = {"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url}
+            output.record(addresses | {"metrics_token_file": str(dashboard.metrics_token_file)})
         else:
             output.line(f"Dashboard of realm {arguments.realm}: {dashboard.link}")
+            output.note(f"Prometheus can scrape {dashboard.url}/metrics with the token in {dashboard.metrics_token_file}")
         sys.stdout.flush()
         if arguments.public_url:
             output.note(f"listening on {dashboard.local_url}")

@@ -3,6 +3,9 @@
 The counts are totals since each agent started. With --interval or --watch, the command takes repeated samples and also
 shows message rates. The rows below an agent show its tools, its language models, and the durable events that are
 waiting or being retried.
+
+Problems at the broker, such as a backlog without a subscriber, are reported on standard error. They concern the realm
+given by --realm, or else the default realm.
 """
 
 from __future__ import annotations
@@ -11,10 +14,14 @@ import asyncio
 from argparse import ArgumentParser, Namespace
 from dataclasses import asdict
 from datetime import UTC, datetime
+from time import time
 from typing import Any
 
+from agentbus._inspection._broker_observer import BrokerObserver
+from agentbus._inspection._broker_problems import current_causes
 from agentbus._inspection._discovery import Census, Service, gaps, read_services
 from agentbus._inspection._queries import CommandConnection
+from agentbus.transports.nats._transport import NatsTransport
 
 from .._broker_connection import linked
 from .._common_options import REALM, add_link, seconds
@@ -71,20 +78,27 @@ class Sample:
 async def show(arguments: Namespace) -> None:
     """Show the table of agents once, or repeatedly with ``--watch``."""
     interval_s = arguments.interval or (WATCH_S if arguments.watch else None)
-    async with linked(arguments.url, arguments.realm or REALM, arguments.identity) as link:
+    realm, identity, noted = arguments.realm or REALM, arguments.identity, set[str]()
+    async with linked(arguments.url, realm, identity) as link:
+        broker = BrokerObserver(link, realm, identity.credentials.realm if identity else None, arguments.timeout)
+        parts = ("Servers", "Durable names", "Sites") if isinstance(link.transport, NatsTransport) else ()
         before: Sample | None = None
         if interval_s and not arguments.watch:
             before = await _sample(link, arguments)
             await asyncio.sleep(interval_s)
         with LiveTable(COLUMNS, NUMBERS, live=arguments.watch) as screen:
             while True:
-                sample = await _sample(link, arguments)
+                sample, _ = await asyncio.gather(_sample(link, arguments), broker.read(parts))
                 if arguments.json:
                     screen.records([_as_json(service, sample.rate(service, before)) for service in sample.services])
                 else:
                     screen.rows([row for each in sample.services for row in _rows(each, sample.rate(each, before))])
                 for gap in sample.gaps:
                     note(gap)
+                notes = _broker_notes(broker, [each for each in sample.services if each.realm == realm])
+                for text in (text for key, text in notes.items() if key not in noted):
+                    note(text)
+                noted = set(notes)
                 if not arguments.watch:
                     break
                 before = sample
@@ -92,6 +106,12 @@ async def show(arguments: Namespace) -> None:
         if not sample.services:
             where = f" of realm {arguments.realm!r}" if arguments.realm else ""
             note(f"no agent{where} answered within {arguments.timeout:g} s")
+
+
+def _broker_notes(broker: BrokerObserver, services: list[Service]) -> dict[str, str]:
+    """Return a sentence for each problem of the broker, and for what could not be read, by a stable key."""
+    notes = {each.key: f"{each.summary}. {each.remedy}" for each in current_causes(broker, services, time())}
+    return notes | {error: f"{parts} could not be checked: {error}" for error, parts in broker.blind_spots().items()}
 
 
 async def _sample(link: CommandConnection, arguments: Namespace) -> Sample:

@@ -2,7 +2,8 @@
 
 `_network` reads facts with the same code as the commands, into four models without I/O: `_fleet` (discovery),
 `_history_index` (the history stream), `_incidents` (faults and healing) and `_pending` (dead letters, approvals and
-budgets). `_problems` and `_views` derive the page's content from these models, and ``static/`` displays it.
+budgets). It also runs the observer of the broker. `_problems` finds the problems in these facts, which `_notifier` and
+`_realm_metrics` pass on. `_views` derives the page's content, and ``static/`` displays it.
 """
 
 from __future__ import annotations

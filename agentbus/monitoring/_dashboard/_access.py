@@ -2,6 +2,7 @@
 
 The printed link carries the token in its query. That request receives a cookie and a redirect to the same address
 without the token, so that the token stays out of the browser's address bar. Programs send it as a bearer token.
+A second token opens only the metrics, so that Prometheus does not hold the token of the controls.
 """
 
 from __future__ import annotations
@@ -49,11 +50,13 @@ class TokenCheck:
     """ASGI middleware that refuses requests without the token.
 
     Args:
+        metrics_token: The bearer token that opens only ``/metrics``.
         base: The path under which browsers see the dashboard, with a final slash.
         secure: Whether browsers use HTTPS.
     """
 
-    def __init__(self, app: ASGIApp, token: str, base: str, secure: bool) -> None:
+    def __init__(self, app: ASGIApp, token: str, metrics_token: str, base: str, secure: bool) -> None:
+        self._metrics_token = metrics_token
         self._app, self._token, self._base, self._secure = app, token, base, secure
         # Cookies ignore ports, so dashboards on one host need different names.
         self._cookie = f"agentbus-{hashlib.sha256(token.encode()).hexdigest()[:8]}"
@@ -69,6 +72,10 @@ class TokenCheck:
         if self._is_token(request.cookies.get(self._cookie, "")) or self._is_token(bearer):
             return None
         headers = PRIVATE | {"WWW-Authenticate": "Bearer"}
+        if request.scope["path"] == "/metrics":
+            if hmac.compare_digest(bearer.encode(errors="replace"), self._metrics_token.encode()):
+                return None
+            return error_response(401, "The token is missing or wrong. Send the content of metrics-token as a bearer token", headers)
         if "text/html" in request.headers.get("accept", ""):
             return HTMLResponse(self._locked, 401, headers)
         return error_response(401, "The token is missing or wrong. Open the link that the command printed", headers)

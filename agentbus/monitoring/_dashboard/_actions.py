@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ..._inspection._problem_tracking import Problem
 from ...errors import AgentBusError, ConfigurationError, Refused
 from ...messaging._realm_event_history import TEXT_CHARACTERS, HistoryWriter
 from ._network import NetworkFacts
 from ._pending import TIMEOUT_S
-from ._problems import Problem
 
 if TYPE_CHECKING:
     from ...security import KeyPair
@@ -98,10 +99,10 @@ class PageActions:
 
     async def _dismiss(self, body: Body) -> str:
         key = _field(body, "key", str, required=True)
-        problem = next((each for each in self._problems() if each.key == key and each.dismissible), None)
+        problem = next((each for each in self._problems() if each.key == key and each.definition.dismissible), None)
         if problem is None:
             raise Refused("this problem is over, or cannot be dismissed")
-        self._facts.history.dismiss(key)
+        self._facts.history.dismiss(key, time.time())
         return self._record("dismiss", f"Dismissed: {problem.title}", problem.agent, problem=key)
 
     async def _decide(self, action: str, signer: tuple[KeyPair, bytes], body: Body) -> str:

@@ -6,9 +6,10 @@ The stream is the dashboard's only storage. After a restart, reading it again re
 from __future__ import annotations
 
 import math
-from collections import deque
-from dataclasses import dataclass, replace
-from typing import Any, TypeVar, cast
+from collections import Counter, deque
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple, TypeVar, cast
 
 from ...messaging._realm_event_history import HISTORY_S, HistoryEntry
 
@@ -70,6 +71,39 @@ class FailureSeries:
 
 
 @dataclass(slots=True)
+class Losses:
+    """The lost events of one durable name. Each of its nodes counts the same loss, and so does the observer."""
+
+    since_s: float
+    latest_s: float = 0.0
+    by_reporter: Counter[str] = field(default_factory=Counter[str])
+
+
+class ReportedExpiry(NamedTuple):
+    """An expiry date that a node has written to the history."""
+
+    subject: str
+    expires_s: float
+    remedy: str
+    node: str
+
+
+def reported_expiries(value: object) -> Iterator[ReportedExpiry]:
+    """Parse the ``expiries`` in the details of an entry."""
+    for each in cast("list[object]", value)[:10] if isinstance(value, list) else ():
+        if isinstance(each, dict):
+            entry = HistoryEntry(kind="", details=cast("dict[str, Any]", each))
+            subject, remedy, node = (detail_text(entry, name) for name in ("subject", "remedy", "node"))
+            yield ReportedExpiry(subject, detail_number(entry, "expires_s"), remedy, node)
+
+
+def started_agents(entry: HistoryEntry) -> list[str]:
+    """Return the agents with which a node has started. Older nodes do not report them."""
+    value = entry.details.get("agents")
+    return [each[:200] for each in cast("list[object]", value) if isinstance(each, str)] if isinstance(value, list) else []
+
+
+@dataclass(slots=True)
 class TurnTotals:
     """The sum of some ended turns."""
 
@@ -106,6 +140,10 @@ class HistoryIndex:
         series: By kind, agent, and behavior, tool or model. The kind ``crash`` has a node instead of an agent.
         given_up: By node and agent.
         conversations: By agent and session.
+        hosts: The latest ``started`` entry of a node with an agent, by the agent's name.
+        durables: The agent that has last started with each durable name.
+        losses: By durable name.
+        dismissed: When each problem was dismissed, by key.
     """
 
     def __init__(self) -> None:
@@ -115,6 +153,10 @@ class HistoryIndex:
         self.series: dict[tuple[str, str, str], FailureSeries] = {}
         self.given_up: dict[tuple[str, str], HistoryEntry] = {}
         self.conversations: dict[tuple[str, str], TurnTotals] = {}
+        self.hosts: dict[str, HistoryEntry] = {}
+        self.durables: dict[str, str] = {}
+        self.losses: dict[str, Losses] = {}
+        self.dismissed: dict[str, float] = {}
         self._hours: dict[int, TurnTotals] = {}
 
     def add(self, entry: HistoryEntry) -> None:
@@ -131,7 +173,9 @@ class HistoryIndex:
             case "turn":
                 self._turn(entry)
             case "action" if detail_text(entry, "action") == "dismiss":
-                self.dismiss(detail_text(entry, "problem"))
+                self.dismiss(detail_text(entry, "problem"), entry.at_s)
+            case "lost":
+                self.count_loss(entry.name[:200], entry.node, entry.count, entry.at_s)
             case kind if kind in FAILURES:
                 self.count(entry)
             case _:
@@ -147,15 +191,25 @@ class HistoryIndex:
         series.latest = entry
         put_newest(self.series, key, series, MAX_KEYS)
 
-    def dismiss(self, problem: str) -> None:
-        """Forget a vanished node or an agent that was given up, by the key of its problem."""
+    def count_loss(self, durable: str, reporter: str, count: int, at_s: float) -> None:
+        """Add lost events."""
+        losses = self.losses.get(durable) or Losses(at_s)
+        losses.latest_s = max(losses.latest_s, at_s)
+        if reporter in losses.by_reporter or len(losses.by_reporter) < MAX_KEYS:
+            losses.by_reporter[reporter] += count
+        put_newest(self.losses, durable, losses, MAX_KEYS)
+
+    def dismiss(self, problem: str, at_s: float) -> None:
+        """Forget the facts behind a problem. If the facts come from the broker, remember to hide the problem."""
         match problem.split("/"):
             case ["vanished", node]:
                 self.running.pop(node, None)
             case ["given_up", node, agent]:
                 self.given_up.pop((node, agent), None)
+            case ["lost", durable]:
+                self.losses.pop(durable, None)
             case _:
-                pass
+                put_newest(self.dismissed, problem, at_s, MAX_KEYS)
 
     def totals(self, now_s: float) -> TurnTotals:
         """Sum the turns of this hour and of the 24 hours before it."""
@@ -170,6 +224,8 @@ class HistoryIndex:
         self.series = {key: each for key, each in self.series.items() if now_s - each.latest.at_s <= QUIET_S}
         self.running = {key: each for key, each in self.running.items() if each.at_s >= oldest_s}
         self.given_up = {key: each for key, each in self.given_up.items() if each.at_s >= oldest_s}
+        self.losses = {key: each for key, each in self.losses.items() if each.latest_s >= oldest_s}
+        self.dismissed = {key: at_s for key, at_s in self.dismissed.items() if at_s >= oldest_s}
         self.conversations = {key: each for key, each in self.conversations.items() if each.last_s >= oldest_s}
 
     def _started(self, entry: HistoryEntry) -> None:
@@ -179,6 +235,11 @@ class HistoryIndex:
         if before is not None and before.epoch < entry.epoch:
             self.count(replace(before, kind="crash", agent=entry.node, at_s=entry.at_s))
         put_newest(self.running, entry.node, entry, MAX_NODES)
+        for agent in started_agents(entry):
+            put_newest(self.hosts, agent, entry, MAX_NODES)
+        if isinstance(durables := entry.details.get("durables"), dict):
+            for name, agent in cast("dict[str, object]", durables).items():
+                put_newest(self.durables, name[:200], str(agent)[:200], MAX_NODES)
         for key, failure in list(self.given_up.items()):
             if failure.node == entry.node and failure.epoch < entry.epoch:
                 del self.given_up[key]

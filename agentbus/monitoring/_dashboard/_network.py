@@ -13,10 +13,11 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import DecodeError, Message
 
+from ..._inspection._broker_observer import PARTS, BrokerObserver
 from ..._inspection._discovery import Census, Service, read_services
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
@@ -26,19 +27,25 @@ from ...healing._codec import HealingAction
 from ...messaging._realm_event_history import HistoryEntry, ensure_history, follow_history, history_spec
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
-from ...runtime._node_identity_interface import NodeIdentity
 from ...transports._interface import Consumption, Headers, Inspecting, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures
-from ._history_index import RECENT, HistoryIndex, put_newest
+from ._history_index import QUIET_S, RECENT, HistoryIndex, put_newest
 from ._incidents import SHOWN_S, Incidents
 from ._pending import PendingWork
 
+if TYPE_CHECKING:
+    from ...security import Identity
+
 ROUND_S = 2.0
 """Seconds between two rounds of discovery, for up to 1,000 agents. The time grows with larger fleets."""
+BROKER_S = 5.0
+"""Seconds between two reads of the broker, for up to 1,000 durable names. The time grows with more names."""
 ANSWER_S = 1.2
 """How long a round waits for a node that should answer."""
 WATCHED_S = 5.0
 """Polling ends this long after the page's last request."""
+SCRAPED_S = 330.0
+"""Polling ends this long after the last request for the metrics. Trends need the polls between two scrapes."""
 FIRST_FACTS_S = 4.0
 """How long a request waits for fresh facts after a time without polling."""
 RECONNECT_S = 10.0
@@ -50,6 +57,7 @@ SEARCH_S = 60.0
 
 NEEDS = {
     "Agents": ("observer", "operator"),
+    "Broker": ("operator",),
     "History": ("operator",),
     "Dead letters": ("operator",),
     "Approvals": ("agent", "approver", "operator"),
@@ -63,20 +71,23 @@ class NetworkFacts:
 
     Args:
         node: A started node without agents.
-        identity, role: The node's identity and its role. Both are None in a realm without identities.
+        identity: The node's identity, or None in a realm without identities.
 
     Attributes:
         errors: Why a source could not be read, by source.
         notices: Which sources are never read, and why.
         durable_behaviors: The agent and behavior of each durable name whose events are being retried.
+        after_poll: Called after each poll of a source.
     """
 
-    def __init__(self, node: Node, identity: NodeIdentity | None, role: str | None) -> None:
+    def __init__(self, node: Node, identity: Identity | None) -> None:
         self.node, self.realm = node, node.subjects.realm
-        self._identity, self._role = identity, role
+        self._identity, self._role = identity, identity.credentials.enrolled.role if identity else None
         self.link = CommandConnection(node.transport, f"{node.name}.dashboard-{secrets.token_hex(8)}", self.realm)
         self.fleet, self.history, self.incidents = Fleet(), HistoryIndex(), Incidents()
         self.pending = PendingWork(node, self.link)
+        self.broker = BrokerObserver(self.link, self.realm, identity.credentials.realm if identity else None)
+        self.after_poll: Callable[[], object] = lambda: None
         self.errors: dict[str, str] = {}
         self.notices: list[str] = []
         self.durable_behaviors: dict[str, tuple[str, str]] = {}
@@ -101,13 +112,14 @@ class NetworkFacts:
         sources: dict[str, tuple[Callable[[], Awaitable[None]], float]] = {
             "History": (self._read_history, ROUND_S),
             "Agents": (self._read_agents, ROUND_S),
+            "Broker": (self._read_broker, BROKER_S),
             "Dead letters": (self.pending.read_letters, ROUND_S),
             "Approvals": (self.pending.read_calls, ROUND_S),
             "Budgets": (self.pending.read_budgets, 5.0),
         }
         for source, (read, period_s) in sources.items():
             if not self.may_read(source):
-                self.notices.append(f"{source}: not shown, because the role {self._role} may not read them.")
+                self.notices.append(f"{source}: not shown, because the role {self._role} has no access. Use an operator.")
             elif source in missing_extras:
                 self.notices.append(f"{source}: not shown. Install 'agentbus-network[{missing_extras[source]}]'.")
             else:
@@ -130,9 +142,9 @@ class NetworkFacts:
         for close in self._closers:
             close()
 
-    async def watch(self) -> None:
-        """Keep polling for `WATCHED_S`. If polling had ended, wait briefly for fresh facts."""
-        self._watched_until = self._loop.time() + WATCHED_S
+    async def watch(self, *, scrape: bool = False) -> None:
+        """Keep polling for `WATCHED_S` or `SCRAPED_S`. If polling had ended, wait briefly for fresh facts."""
+        self._watched_until = max(self._watched_until, self._loop.time() + (SCRAPED_S if scrape else WATCHED_S))
         self._watched.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(FIRST_FACTS_S):
@@ -140,9 +152,19 @@ class NetworkFacts:
                     await fresh.wait()
 
     @property
+    def polled(self) -> bool:
+        """Whether every source has been tried since polling began."""
+        return all(fresh.is_set() for fresh in self._fresh.values())
+
+    @property
     def settled(self) -> bool:
-        """Whether every source has been tried since polling began, and the broker is connected."""
-        return self.node.transport.connected and all(fresh.is_set() for fresh in self._fresh.values())
+        """Whether the sources are `polled`, and the broker is connected."""
+        return self.node.transport.connected and self.polled
+
+    def has_read(self, source: str) -> bool:
+        """Whether the last attempt to read a source, or a part of the broker, has succeeded."""
+        fresh = self._fresh.get("Broker" if source in PARTS else source)
+        return fresh is not None and fresh.is_set() and not {source, "Broker" * (source in PARTS)} & self.errors.keys()
 
     async def _poll(self, source: str, read: Callable[[], Awaitable[None]], period_s: float) -> None:
         while True:
@@ -154,9 +176,12 @@ class NetworkFacts:
             if self.node.transport.connected:
                 await self._attempt(source, read)
             self._fresh[source].set()
+            self.after_poll()
             took_s = self._loop.time() - began
             if source == "Agents":
                 await asyncio.sleep(max(0.2, period_s * max(1.0, len(self.fleet.services) / 1000) - took_s))
+            elif source == "Broker":
+                await asyncio.sleep(period_s * max(1.0, len(self.broker.durables) / 1000))
             else:
                 await asyncio.sleep(max(period_s, min(30.0, 4 * took_s)))
 
@@ -173,6 +198,15 @@ class NetworkFacts:
             self.errors.pop(source, None)
             if self.node.transport.connected and (source == "Agents" or not self.may_read("Agents")):
                 self.polled_s = self.fleet.at_s or time.time()
+
+    async def _read_broker(self) -> None:
+        await self.broker.read()
+        for part in PARTS:
+            self.errors.pop(part, None)
+        self.errors |= self.broker.unreadable
+        for durable in self.broker.durables if "Durable names" not in self.errors else ():
+            if durable.lost:
+                self.history.count_loss(durable.name, "", durable.lost, time.time())
 
     # -- discovery ---------------------------------------------------------------------------------------------------
 
@@ -206,9 +240,12 @@ class NetworkFacts:
         services = [service for service in read_services((), replies) if service.realm == self.realm]
         for service in services:
             unrecorded = not self._history_read or service.node not in self.history.running
-            if unrecorded and (before := self.fleet.services.get(service.id)) is not None:
-                for entry in counted_failures(before, service, asked_s):
-                    self.history.count(entry)
+            if (before := self.fleet.services.get(service.id)) is None:
+                continue
+            for entry in counted_failures(before, service, asked_s) if unrecorded else ():
+                self.history.count(entry)
+            if (count := service.dropped - before.dropped) > 0 and asked_s - (self.fleet.at_s or 0.0) <= QUIET_S:
+                self.history.count(HistoryEntry(kind="dropped", agent=service.name, count=count, at_s=asked_s))
         self.fleet.observe(services, expected, asked_s)
         self.incidents.review(self.fleet.nodes(), asked_s)
         self.history.expire(asked_s)

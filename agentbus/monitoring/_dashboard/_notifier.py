@@ -1,12 +1,14 @@
-"""Post each new problem once to a webhook.
+"""Post each new problem once to a webhook, and on request also its end.
 
-The keys of the posted problems are kept in a file, so that a restart of the dashboard does not post them again.
+The posted problems are kept in a file, so that a restart of the dashboard does not post them again. A problem that is
+the effect of another problem is not posted, unless it outlasts its cause.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
+import html
 import json
 import time
 from collections.abc import Callable
@@ -14,14 +16,18 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
+from typing import Any, cast
 from urllib.parse import urlencode, urlsplit
 
 from ..._backoff import backoff_s
 from ..._file_operations import replace_file
+from ..._inspection._problem_definitions import DEFINITIONS
+from ..._inspection._problem_tracking import Problem
 from ...errors import ConfigurationError
 from ...observability._terminal_escaping import printable
 from ._network import NetworkFacts
-from ._problems import Problem
+
+Message = dict[str, Any]
 
 CHECK_S = 1.0
 TIMEOUT_S = 10.0
@@ -46,18 +52,29 @@ class WebhookNotifier:
 
     Args:
         page_url: The dashboard's address, for the links.
-        folder: Where the keys of the posted problems are kept.
+        folder: Where the posted problems are kept.
+        resolved: Whether to post the end of a problem.
     """
 
     def __init__(
-        self, url: str, facts: NetworkFacts, problems: Callable[[], list[Problem]], page_url: str, folder: Path
+        self,
+        url: str,
+        facts: NetworkFacts,
+        problems: Callable[[], list[Problem]],
+        page_url: str,
+        folder: Path,
+        *,
+        resolved: bool,
     ) -> None:
         self._url, self._facts, self._problems, self._page_url = urlsplit(url), facts, problems, page_url
+        self._resolved = resolved
         self._file = folder / f"notified-{hashlib.sha256(url.encode()).hexdigest()[:16]}.json"
-        self._posted: dict[str, float] = {}  # when each posted problem was last seen
-        self._queued: dict[str, Problem] = {}
+        self._posted: dict[str, Message | None] = {}  # The file of an older version has only the keys.
+        self._queued: dict[str, Message] = {}
         with suppress(OSError, ValueError, TypeError):
-            self._posted = dict.fromkeys(json.loads(self._file.read_bytes()), time.time())
+            stored: Any = json.loads(self._file.read_bytes())
+            self._posted = cast("dict[str, Any]", stored) if isinstance(stored, dict) else dict.fromkeys(stored)
+        self._seen_s = dict.fromkeys(self._posted, time.time())  # when each posted or queued problem was last seen
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -67,23 +84,26 @@ class WebhookNotifier:
     async def _watch(self) -> None:
         while True:
             await self._facts.watch()
-            now_s = time.time()
-            for problem in self._problems() if self._facts.settled else ():
-                if problem.key in self._posted:
-                    self._posted[problem.key] = now_s
-                elif len(self._queued) < MAX_QUEUED:
-                    self._queued.setdefault(problem.key, problem)
-            if not self._facts.settled or self._facts.errors.keys() - {SOURCE}:
-                self._posted.update(
-                    dict.fromkeys(self._posted, now_s)
-                )  # Without facts, no problem is known to be over.
-            elif any(now_s - seen_s > OVER_S for seen_s in self._posted.values()):
-                self._forget(now_s - OVER_S)
+            problems, now_s, connected = self._problems(), time.time(), self._facts.node.transport.connected
+            for problem in problems if self._facts.polled else ():
+                if problem.key in self._seen_s:
+                    self._seen_s[problem.key] = now_s
+                elif problem.reported and len(self._queued) < MAX_QUEUED:
+                    self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
+            for key, seen_s in list(self._seen_s.items()):
+                definition = DEFINITIONS.get(key.partition("/")[0])
+                if not connected or (definition and definition.source and not self._facts.has_read(definition.source)):
+                    self._seen_s[key] = now_s  # Without its facts, a problem is not known to be over.
+                elif now_s - seen_s > OVER_S and key in self._posted and key not in self._queued:
+                    self._end(key)
             await asyncio.sleep(CHECK_S)
 
-    def _forget(self, before_s: float) -> None:
-        self._posted = {key: seen_s for key, seen_s in self._posted.items() if seen_s >= before_s}
-        self._save()
+    def _end(self, key: str) -> None:
+        if self._resolved and isinstance(posted := self._posted[key], dict):
+            self._queued[key] = posted | {"status": "resolved", "text": _for_chat(f"Resolved: {posted.get('title')}")}
+        else:
+            del self._posted[key], self._seen_s[key]
+            self._save()
 
     async def _deliver(self) -> None:
         failures = 0
@@ -91,43 +111,47 @@ class WebhookNotifier:
             if not self._queued:
                 await asyncio.sleep(CHECK_S / 4)
                 continue
-            problem = next(iter(self._queued.values()))
-            error = await asyncio.to_thread(self._post, self._message(problem))
-            problem = self._queued.pop(problem.key)
+            key, message = next(iter(self._queued.items()))
+            error = await asyncio.to_thread(self._post, json.dumps(message).encode())
+            del self._queued[key]
             if error:
                 if not failures:
                     self._facts.node.log.error("a notification failed and will be retried", error=error)
                 self._facts.errors[SOURCE] = f"The webhook failed ({error}). The dashboard keeps trying."
-                self._queued[problem.key] = problem  # last, so that one rejected message does not block the others
+                self._queued[key] = message  # last, so that one rejected message does not block the others
                 await asyncio.sleep(backoff_s(failures, 1.0, 60.0))
                 failures += 1
                 continue
-            failures, self._posted[problem.key] = 0, time.time()
+            failures, self._posted[key] = 0, message
+            if message["status"] == "resolved":
+                del self._posted[key], self._seen_s[key]
             self._facts.errors.pop(SOURCE, None)
             self._save()
 
     def _save(self) -> None:
         with suppress(OSError):  # Without the file, only a restart posts a problem again.
-            replace_file(self._file, json.dumps(list(self._posted)).encode(), sync=False)
+            replace_file(self._file, json.dumps(self._posted).encode(), sync=False)
 
-    def _message(self, problem: Problem) -> bytes:
-        title, error = printable(problem.title[:300]), printable(problem.error)
+    def _message(self, problem: Problem, problems: list[Problem]) -> Message:
+        error, remedy = printable(problem.error), printable(problem.remedy)
         link = f"{self._page_url}/?{urlencode({'problem': problem.key[:500]})}"
-        # Chat services read <...> in the field `text` as a link or a mention.
-        summary = f"{title} ({problem.amount}){f': {error}' * bool(error)}"
-        summary = summary.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
-        return json.dumps(
-            {
-                "text": f"{summary}\n{link}",
-                "realm": self._facts.realm,
-                "kind": problem.key.partition("/")[0],
-                "title": title,
-                "since": datetime.fromtimestamp(problem.since_s, UTC).isoformat(timespec="seconds"),
-                "count": problem.count,
-                "error": error,
-                "link": link,
-            }
-        ).encode()
+        cause = next((printable(each.title[:300]) for each in problems if each.key == problem.cause), "")
+        summary = printable(problem.summary[:400]) + f": {error}" * bool(error) + f"\nCause: {cause}" * bool(cause)
+        return {
+            "text": f"{_for_chat(summary)}\n{_for_chat(remedy)}\n{link}",
+            "realm": self._facts.realm,
+            "kind": problem.kind,
+            "title": printable(problem.title[:300]),
+            "since": datetime.fromtimestamp(problem.since_s, UTC).isoformat(timespec="seconds"),
+            "count": problem.count,
+            "error": error,
+            "link": link,
+            "status": "firing",
+            "key": printable(problem.key[:500]),
+            "cause": cause,
+            "explanation": problem.definition.explanation,
+            "remedy": remedy,
+        }
 
     def _post(self, body: bytes) -> str:
         """Return why the post failed, or an empty string. Redirects are not followed."""
@@ -142,3 +166,8 @@ class WebhookNotifier:
         finally:
             connection.close()
         return "" if 200 <= status < 300 else f"status {status}"
+
+
+def _for_chat(text: str) -> str:
+    """Chat services read ``<...>`` in the field ``text`` as a link or a mention."""
+    return html.escape(text, quote=False)

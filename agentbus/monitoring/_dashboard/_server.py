@@ -55,11 +55,13 @@ class Dashboard:
         signer: The key that signs decisions about approvals, and its enrolment.
         show_request: Formats the request of a call that waits for approval.
         notify: The URL of a webhook for new problems.
-        folder: Where the token is kept. The default is ``dashboard/REALM`` in ``AGENTBUS_HOME``.
+        notify_resolved: Also post the end of each problem.
+        folder: Where the tokens are kept. The default is ``dashboard/REALM`` in ``AGENTBUS_HOME``.
 
     Attributes:
         url: The page's address, without the token.
         link: The address with the token.
+        metrics_token_file: The file with the token for ``/metrics``.
 
     Raises:
         ConfigurationError: An argument is invalid, the token cannot be kept, or the port is in use.
@@ -77,6 +79,7 @@ class Dashboard:
         signer: tuple[KeyPair, bytes] | None = None,
         show_request: Callable[[WaitingCall], str] = _type_and_size,
         notify: str | None = None,
+        notify_resolved: bool = False,
         folder: Path | None = None,
     ) -> None:
         if notify is not None:
@@ -85,12 +88,14 @@ class Dashboard:
         self._public_url, self._notify = checked_public_url(public_url), notify
         self._folder = folder or state_home() / "dashboard" / node.subjects.realm
         self._token = load_token(self._folder / "token")
-        self.facts = NetworkFacts(node, identity, identity.credentials.enrolled.role if identity else None)
+        self.metrics_token_file, self._notify_resolved = self._folder / "metrics-token", notify_resolved
+        tokens = self._token, load_token(self.metrics_token_file)
+        self.facts = NetworkFacts(node, identity)
         hint = "" if read_only or signer else "To approve or refuse calls here, start the dashboard with --key FILE."
         self.views = PageViews(self.facts, show_request, hint)
         self._actions = PageActions(self.facts, self.views.problems, signer, read_only=read_only)
         base = f"{urlsplit(self._public_url).path}/"
-        access = Middleware(TokenCheck, self._token, base, self._public_url.startswith("https:"))
+        access = Middleware(TokenCheck, *tokens, base, self._public_url.startswith("https:"))
         app = web_app(self._routes(base), host=host, public_url=public_url, max_body_bytes=1 << 16, middleware=[access])
         self._server = WebServer(app, name="the dashboard", host=host, port=port)
         self._exit = AsyncExitStack()
@@ -102,7 +107,7 @@ class Dashboard:
         self.link = f"{self.url}/?token={self._token}"
         self.facts.start({name: extra for name, (extra, needed) in EXTRAS.items() if not all(map(find_spec, needed))})
         if self._notify is not None:
-            notifier = WebhookNotifier(self._notify, self.facts, self.views.problems, self.url, self._folder)
+            notifier = WebhookNotifier(self._notify, self.facts, self.views.problems, self.url, self._folder, resolved=self._notify_resolved)
             self.facts.spawn(notifier.run(), "notifications")
         return self
 
@@ -123,7 +128,7 @@ class Dashboard:
             if path.suffix in MEDIA_TYPES
         ]
         routes += [Route(f"/api/{name}", partial(self._view, name)) for name in self.views.by_name]
-        return [*routes, Route("/api/actions/{name}", self._act, methods=["POST"])]
+        return [*routes, Route("/metrics", self._metrics), Route("/api/actions/{name}", self._act, methods=["POST"])]
 
     async def _view(self, name: str, request: Request) -> Response:
         await self.facts.watch()
@@ -131,6 +136,14 @@ class Dashboard:
             return _json(await self.views.render(name, request.query_params) | {"controls": [*self._actions.by_name]})
         except AgentBusError as error:
             raise HTTPException(503, str(error)) from None
+
+    async def _metrics(self, _: Request) -> Response:
+        if find_spec("prometheus_client") is None:
+            raise HTTPException(503, "/metrics needs more packages. Run: pip install 'agentbus-network[monitoring]'")
+        from ._realm_metrics import MEDIA_TYPE, realm_metrics
+
+        await self.facts.watch(scrape=True)
+        return Response(realm_metrics(self.facts, self.views.problems()), media_type=MEDIA_TYPE, headers=PRIVATE)
 
     async def _act(self, request: Request) -> Response:
         action = self._actions.by_name.get(request.path_params["name"])

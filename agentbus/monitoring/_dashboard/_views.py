@@ -11,6 +11,7 @@ from typing import Any
 from ..._inspection._cause_tree import CauseTree, rows
 from ..._inspection._dead_letters import payload_text
 from ..._inspection._discovery import Service
+from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
 from ...messaging._realm_event_history import HistoryEntry
 from ._history_index import (
@@ -25,7 +26,8 @@ from ._history_index import (
 )
 from ._network import ANSWER_S, NetworkFacts
 from ._pending import LetterSummary
-from ._problems import Problem, find_problems
+from ._problems import ProblemList
+from ._broker_view import broker_view
 from ._samples import HOUR_S
 from ._waterfall import ask_for_steps, waterfall
 
@@ -58,6 +60,7 @@ class PageViews:
         self._letters: dict[LetterSummary, tuple[float, Json]] = {}
         self.by_name: dict[str, Callable[[Query, list[Problem]], Awaitable[Json]]] = {
             "problems": self._problems,
+            "broker": self._broker,
             "nodes": self._nodes,
             "agent": self._agent,
             "conversations": self._conversations,
@@ -68,17 +71,14 @@ class PageViews:
             "dead-letter": self._dead_letter,
             "history": self._history,
         }
-
-    def problems(self) -> list[Problem]:
-        facts = self._facts
-        now_s = time.time() if facts.node.transport.connected else facts.polled_s or time.time()
-        return find_problems(facts.fleet, facts.history, facts.incidents, facts.pending, facts.durable_behaviors, now_s)
+        self.problems = facts.after_poll = ProblemList(facts).current
 
     async def render(self, name: str, query: Query) -> Json:
         """Return a view, together with what the page shows around every view."""
         facts, problems = self._facts, self.problems()
         view = await self.by_name[name](query, problems)
-        counts = {"problems": problems, "approvals": facts.pending.calls, "dead-letters": facts.pending.letters}
+        causes = [problem for problem in problems if not problem.cause]
+        counts = {"problems": causes, "approvals": facts.pending.calls, "dead-letters": facts.pending.letters}
         return {
             "realm": facts.realm,
             "now_s": time.time(),
@@ -93,16 +93,30 @@ class PageViews:
         }
 
     async def _problems(self, query: Query, problems: list[Problem]) -> Json:
-        fleet = self._facts.fleet
-        shown = [each for at, each in enumerate(problems) if at < 2 * PAGE or each.key == query.get("problem")]
+        facts, fleet = self._facts, self._facts.fleet
+        cards = {problem.key: _card(problem) for problem in problems if not problem.cause}
+        wanted = query.get("problem", "")
+        for problem in problems:
+            if problem.cause:
+                cards[problem.cause]["effects"].append(problem)
+                wanted = problem.cause if problem.key == wanted else wanted
+        shown = [card for at, (key, card) in enumerate(cards.items()) if at < 2 * PAGE or key == wanted]
+        for card in shown:
+            card |= {"effects": [_card(each) for each in card["effects"][:CHIPS]], "more": len(card["effects"][CHIPS:])}
+        unread = [source for source in ("Agents", "Broker", "History") if not facts.may_read(source)]
         return {
-            "problems": [asdict(problem) | {"amount": problem.amount} for problem in shown],
-            "total": len(problems),
+            "problems": shown,
+            "wanted": wanted,
+            "total": len(cards),
             "nodes": len(fleet.nodes()),
             "agents": len(fleet.services),
             "rate": sum(fleet.rates.values()),
-            "complete": self._facts.settled and not self._facts.errors and self._facts.may_read("Agents"),
+            "unread": [*unread, *facts.errors],
+            "complete": facts.settled and not facts.errors and not unread,
         }
+
+    async def _broker(self, query: Query, problems: list[Problem]) -> Json:
+        return broker_view(self._facts, problems, query.get("q", ""))
 
     async def _nodes(self, _: Query, problems: list[Problem]) -> Json:
         fleet, incidents = self._facts.fleet, self._facts.incidents.nodes
@@ -295,6 +309,18 @@ class PageViews:
             for each in calls
         ]
         return {"calls": listed, "hint": self._approval_hint}
+
+
+def _card(problem: Problem) -> Json:
+    definition = problem.definition
+    return {
+        **{name: getattr(problem, name) for name in ("key", "title", "since_s", "count", "amount", "error", "stack")},
+        **{name: getattr(definition, name) for name in ("explanation", "severe", "dismissible")},
+        "kind": definition.label,
+        "view": problem.view,
+        "remedy": problem.remedy,
+        "effects": [],
+    }
 
 
 def _started_s(service: Service) -> float | None:

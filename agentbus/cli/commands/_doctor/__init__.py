@@ -1,6 +1,8 @@
 """Check a realm, for example after an upgrade, and show how to fix each problem. The command changes nothing.
 
-The command checks the settings and replicas of the broker's streams, and the agentbus version of each node.
+The command checks the servers, the uplinks of sites, the settings and replicas of the streams, and the agentbus version
+of each node. It also finds backlogs without a subscriber, events that are about to be dropped, and singletons that run
+nowhere.
 
 If you give the folder of a realm with identities, the command also checks the servers' permissions, NATS account
 exports and configuration, and reports certificates and long-lived identities that expire within 30 days. If all nodes
@@ -21,10 +23,12 @@ from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from time import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from agentbus import __version__
-from agentbus._inspection._cluster_state import list_streams, read_cluster
+from agentbus._inspection._broker_observer import PARTS, BrokerObserver
+from agentbus._inspection._broker_problems import current_causes
+from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
@@ -37,6 +41,7 @@ from agentbus.storage._backup._restoring import RESTORING
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING
 from agentbus.transports.nats._stream_configuration import needed_changes
+from agentbus.transports.nats._transport import NatsTransport
 
 from ..._common_options import add_link, seconds
 from ..._error_output import printable
@@ -45,6 +50,9 @@ from ..._output import line, note, record
 from ._diagnosis import Diagnosis
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
 from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings, register_findings
+
+if TYPE_CHECKING:
+    from agentbus.security._credentials import RealmFile
 
 TIMEOUT_S = 2.0
 _INCOMPLETE_RESTORE = Diagnosis(
@@ -109,7 +117,7 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
         starter = "the enroller of this version"
         for finding in identity_findings(identity.credentials):
             yield finding
-    async with operator_link(arguments) as (link, _, urls):
+    async with operator_link(arguments) as (link, _, _):
         if await _is_being_restored(link, realm, arguments.timeout):
             yield _INCOMPLETE_RESTORE
             return
@@ -120,7 +128,7 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             note(f"Client pings were not checked, because a client cannot read a server's settings. {PING_ADVICE}")
         async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
             yield finding
-        async for finding in _check_replicas(link, realm, urls, arguments):
+        async for finding in _check_broker(link, realm, identity and identity.credentials.realm, arguments):
             yield finding
         async for finding in _check_nodes(link, realm, arguments.timeout):
             yield finding
@@ -142,7 +150,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
     for finding in (*clock_findings(settings, asked_s, time()), *ping_findings(settings, folder)):
         yield finding
-    async with operator_link(arguments) as (link, name, urls):
+    async with operator_link(arguments) as (link, name, _):
         if await _is_being_restored(link, name, timeout_s):
             yield _INCOMPLETE_RESTORE
             return
@@ -159,7 +167,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
         ):
             yield finding
-        async for finding in _check_replicas(link, name, urls, arguments):
+        async for finding in _check_broker(link, name, realm.public, arguments):
             yield finding
         upgraded = True
         async for finding in _check_nodes(link, name, timeout_s):
@@ -181,27 +189,28 @@ async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: flo
     return False
 
 
-async def _check_replicas(
-    link: CommandConnection, realm: str, urls: Sequence[str], arguments: Namespace
+async def _check_broker(
+    link: CommandConnection, realm: str, realm_file: RealmFile | None, arguments: Namespace
 ) -> AsyncIterator[Diagnosis]:
-    if not getattr(link.transport, "clustered", False):
+    """Report what the observer of the broker finds. With a realm's folder, the servers have been checked already."""
+    if not isinstance(link.transport, NatsTransport):
         return
-    try:
-        state = await read_cluster(link, realm, max(arguments.timeout, LIST_S), urls)
-    except Unauthorized:
-        yield _not_permitted("The streams' replicas", "$JS.API.STREAM.LIST", realm_folder=bool(arguments.folder))
-        return
-    if state.error:
-        yield Diagnosis(
-            "server", f"The streams' replicas could not be checked. {state.error}", "Read the servers' logs."
-        )
-    for server in state.servers:
-        if server.online and server.name in state.offline:
-            remedy = "Read its log. After a full disk, free some space and restart the server."
-            yield Diagnosis("server", f"Server {server} runs, but its replicas are offline.", remedy)
+    broker = BrokerObserver(link, realm, realm_file, max(arguments.timeout, LIST_S))
+    services, _ = await asyncio.gather(_services(link, arguments.timeout), broker.read(PARTS[:3]))
+    for error, parts in broker.blind_spots().items():
+        if broker.denied:
+            yield _not_permitted(parts, "the JetStream API", realm_folder=bool(arguments.folder))
+        else:
+            yield Diagnosis("server", f"{parts} could not be checked. {error}", "Read the servers' logs.")
+    state = broker.cluster
     for stream in state.underreplicated:
         problem = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
         yield Diagnosis("stream", problem, f"Run: {cluster_command(arguments, state.wanted_replicas)}")
+    reported = {"replicas/", *(f"server/{each.name}" for each in state.servers if arguments.folder and not each.online)}
+    for found in current_causes(broker, [each for each in services if each.realm == realm], time()):
+        if found.key not in reported:
+            kind = {"Durable names": "durable"}.get(found.definition.source, "server")
+            yield Diagnosis(kind, f"{found.summary}. {found.error}".strip(), found.remedy)
 
 
 async def _check_streams(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """Something that a realm lacks. The kinds are expiry, permissions, exports, server, stream and node."""
+    """Something that a realm lacks. The kinds are expiry, permissions, exports, server, stream, durable and node."""
 
     kind: str
     problem: str

@@ -9,7 +9,7 @@ const REFRESH_MS = 1000;
 const TIMEOUT_MS = 30000;
 const FRESH_S = 10;
 const NAVIGATION = {
-  problems: "Problems", nodes: "Nodes", conversations: "Conversations", approvals: "Approvals",
+  problems: "Problems", broker: "Broker", nodes: "Nodes", conversations: "Conversations", approvals: "Approvals",
   "dead-letters": "Dead letters", history: "History",
 };
 const element = (id) => document.getElementById(id);
@@ -84,6 +84,7 @@ function showAge() {
   const age = status?.age_s == null ? null : status.age_s + (Date.now() - status.received) / 1000;
   const reason = trouble || (status?.connected === false ? "The broker is not reachable" : "");
   const live = !reason && age !== null && age < FRESH_S;
+  element("main").classList.toggle("stale", !live && age !== null);
   element("age").className = live ? "good" : "warn";
   update(element("age"), live ? "Live" : age === null ? "No facts yet" : `Facts are ${duration(age)} old`);
   const since = age === null ? "" : ` The page shows the facts of ${new Date(Date.now() - age * 1000).toTimeString().slice(0, 5)}.`;

@@ -1,5 +1,6 @@
 // One function for each view. It receives the view's facts, the address's parameters and the allowed controls.
 
+import { broker } from "./broker.js";
 import { chart, rangeLinks } from "./charts.js";
 import { deadLetter, deadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
@@ -7,42 +8,16 @@ import {
   address, agentLink, ago, badge, block, clock, control, duration, empty, failure, figures, heading, latency,
   link, number, plural, searchForm, section, table, time,
 } from "./parts.js";
+import { problems } from "./problems.js";
 import { waterfall } from "./waterfall.js";
 
 const TONES = {
-  failure: "bad", given_up: "bad", tool_failure: "bad", model_failure: "bad", failed: "bad", vanished: "bad",
+  failure: "bad", lost: "bad", given_up: "bad", tool_failure: "bad", model_failure: "bad", failed: "bad", vanished: "bad",
   agreed: "bad", injected: "plain", restart: "warn", refusal: "warn", cancelled: "warn", detected: "warn",
   healing: "info", action: "info", started: "good", running: "good", done: "good", healed: "good",
 };
 const state = (word) => badge(String(word).replaceAll("_", " "), Object.hasOwn(TONES, word) ? TONES[word] : "plain");
 const calls = (counts) => Object.entries(counts).map(([name, count]) => (count > 1 ? `${name} × ${count}` : name)).join(", ");
-
-function problems({ problems, total, nodes, agents, rate, complete }, parameters, controls) {
-  const summary = `${plural(agents, "agent")} on ${plural(nodes, "node")}, ${number(rate)} messages a second`;
-  const wanted = parameters.problem;
-  const card = (problem) =>
-    h(
-      `li.card.problem.${problem.severe ? "bad" : "warn"}${problem.key === wanted ? ".wanted" : ""}`,
-      { "data-key": problem.key },
-      h(
-        "div.row",
-        badge(problem.kind, problem.severe ? "bad" : "warn"),
-        h("h2", link(problem.title, ...problem.view)),
-        problem.dismissible &&
-          controls.includes("dismiss") &&
-          control("Dismiss", "dismiss", { key: problem.key }, "Remove this problem from the list?", { detail: problem.title }),
-      ),
-      h("p.muted", "Since ", time(problem.since_s), ` (${ago(problem.since_s)}) · `, h("strong", problem.amount)),
-      failure(problem.error, problem.stack),
-    );
-  const calm = complete ? "All is well." : "No problem is known, but some facts are missing.";
-  return [
-    heading("Problems", summary),
-    wanted && !problems.some(({ key }) => key === wanted) && h("p.card", "The problem that this link names is over."),
-    problems.length ? h("ul.stack", problems.map(card)) : h(`p.card.calm.${complete ? "good" : "warn"}`, calm),
-    total > problems.length && empty(`${plural(total - problems.length, "more problem")} are not shown.`),
-  ];
-}
 
 /** The process of a node. Older nodes do not report all of these values. */
 function processFacts({ host, version, cpu, memory_bytes }) {
@@ -220,6 +195,7 @@ function approvals({ calls: waiting, hint }, parameters, controls) {
 /** The function of each view, and the entry of the navigation that it belongs to. */
 export const VIEWS = {
   problems: [problems, "problems"],
+  broker: [broker, "broker"],
   nodes: [nodes, "nodes"],
   agent: [agent, "nodes"],
   conversations: [conversations, "conversations"],

@@ -1,0 +1,121 @@
+"""List and delete durable names. A durable name, as in @on(Order, durable="billing"), is a position in the stream of
+durable events. The broker keeps the position while no subscriber runs.
+
+'ls' shows each name with the number of unhandled events, the age of the oldest one, and the agents that subscribe.
+
+'rm' deletes a name that is no longer used, after asking. The events stay in the stream for other names. If an agent
+subscribes with the name again, it receives all stored events, including those that were already handled.
+
+In a realm with identities, both subcommands need the operator role.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from argparse import ArgumentParser, Namespace
+from time import time
+
+from agentbus._inspection._broker_observer import TIMEOUT_S, BrokerObserver
+from agentbus._inspection._broker_problems import subscribers
+from agentbus._inspection._cluster_state import call_jetstream
+from agentbus._inspection._discovery import Census, read_services
+from agentbus._inspection._durable_names import DurableStatus
+from agentbus._inspection._queries import CommandConnection
+from agentbus.errors import Refused, StorageFailed, Unauthorized, meant
+
+from .._broker_connection import linked
+from .._common_options import add_link, again
+from .._error_output import UsageError
+from .._output import line, note, record, table
+from ._ps import duration
+
+COLUMNS = ("NAME", "WAITING", "OLDEST", "SUBSCRIBERS", "TYPES")
+DISCOVERY_S = 1.0
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("what", choices=["ls", "rm"], help="the subcommand")
+    parser.add_argument("name", nargs="?", metavar="NAME", help="with rm: the durable name")
+    parser.add_argument("--yes", action="store_true", help="with rm: delete without asking")
+    add_link(parser)
+
+
+def execute(arguments: Namespace) -> int:
+    if arguments.what == "ls":
+        if arguments.name or arguments.yes:
+            raise UsageError("ls takes no name and no --yes")
+        asyncio.run(_list(arguments))
+        return 0
+    if not arguments.name:
+        raise UsageError("rm needs a name. agentbus durable ls lists the names")
+    if not arguments.yes and not _confirmed(asyncio.run(_remove(arguments, dry_run=True))):
+        raise Refused(f"{arguments.name} was not deleted. Answer y, or add --yes")
+    removed = asyncio.run(_remove(arguments, dry_run=False))
+    if arguments.json:
+        record({"name": removed.name, "waiting": removed.waiting, "outcome": "deleted"})
+    else:
+        line(f"Deleted {removed.name}. {_backlog(removed)}")
+    return 0
+
+
+def _confirmed(durable: DurableStatus) -> bool:
+    note(f"{_backlog(durable)} Delete {durable.name}? [y/N]")
+    return sys.stdin is not None and sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def _backlog(durable: DurableStatus) -> str:
+    return f"It has {durable.waiting:,} unhandled event{'s' * (durable.waiting != 1)}."
+
+
+async def _read(link: CommandConnection, realm: str) -> list[tuple[DurableStatus, list[str]]]:
+    """Return each durable name, and its subscribers as ``AGENT@NODE``."""
+    broker = BrokerObserver(link, realm, None)
+    await broker.read(("Servers", "Durable names"))
+    if error := broker.unreadable.get("Durable names"):
+        raise (Unauthorized if broker.denied else StorageFailed)(f"the durable names could not be read: {error}")
+    replies = await link.collect("$SRV.STATS", timeout_s=DISCOVERY_S, census=Census()) if broker.durables else ()
+    found = subscribers(each for each in read_services((), replies) if each.realm == realm)
+    return [(each, [f"{one.name}@{one.node}" for one in found.get(each.name, ())]) for each in broker.durables]
+
+
+async def _list(arguments: Namespace) -> None:
+    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        durables = await _read(link, arguments.realm)
+    rows: list[list[str]] = []
+    for each, agents in durables:
+        age_s = None if each.oldest_s is None else round(max(0.0, time() - each.oldest_s), 3)
+        if arguments.json:
+            facts = {"name": each.name, "waiting": each.waiting, "oldest_s": age_s, "subscribers": agents}
+            record(facts | {"types": each.types, "singleton": each.singleton, "at_risk": bool(each.at_risk)})
+        else:
+            shown = ",".join(agents[:3]) + f",+{len(agents) - 3}" * (len(agents) > 3)
+            shown = shown or ("unknown" if each.pulling else "none")
+            rows.append([each.name, str(each.waiting), duration(age_s), shown, ",".join(each.types)])
+    if not durables:
+        note(f"The realm {arguments.realm} has no durable names.")
+    elif rows:
+        table(COLUMNS, rows, ("WAITING", "OLDEST"))
+
+
+async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
+    name = arguments.name
+    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        found = {each.name: (each, agents) for each, agents in await _read(link, arguments.realm)}
+        if name not in found:
+            listing = again(arguments, "durable", "ls")
+            raise UsageError(f"there is no durable name {name!r}{meant(name, found) or '.'} Run: {listing}")
+        durable, agents = found[name]
+        if durable.singleton:
+            raise Refused(
+                f"{name} belongs to the checkpoint of the singleton {durable.singleton}. Remove the handler and run the "
+                f"singleton once, or delete its whole state with Checkpoints.forget({durable.singleton!r})"
+            )
+        if agents or durable.pulling:
+            raise Refused(
+                f"{agents[0] if agents else 'a program'} still subscribes to {name}, and would receive all stored "
+                "events again. Stop the subscribers first"
+            )
+        for consumer in () if dry_run else durable.consumers:
+            await call_jetstream(link, f"CONSUMER.DELETE.agentbus_{arguments.realm}_log.{consumer}", {}, TIMEOUT_S)
+    return durable

@@ -1,0 +1,147 @@
+"""Find the agents that fail, fall behind, lose messages, or do not save. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ..._inspection._problem_tracking import Problem
+from ._fleet import MIN_BACKLOG, TREND_S, Fleet
+from ._history_index import QUIET_S, HistoryIndex, error_of
+
+RETRIES = 3
+"""After this many failures, retried work is a problem before `TREND_S` has passed."""
+
+_TITLES = {
+    "failure": "{agent}.{place} fails",
+    "restart": "{agent} was restarted",
+    "tool_failure": "Tool {place} of {agent} fails",
+    "model_failure": "Model {place} of {agent} fails",
+    "dropped": "{agent} drops messages",
+}
+"""The title for each kind of series."""
+
+
+def agent_problems(
+    fleet: Fleet, history: HistoryIndex, behaviors: dict[str, tuple[str, str]], now_s: float
+) -> Iterator[Problem]:
+    """`behaviors` has the agent and the behavior of each durable name whose events are being retried."""
+    yield from _given_up(fleet, history)
+    yield from _failures(history, now_s)
+    yield from _queues(fleet, history, behaviors, now_s)
+    for name, losses in history.losses.items():
+        yield Problem(
+            key=f"lost/{name}",
+            title=f"Events of {name} were lost",
+            since_s=losses.since_s,
+            count=max(losses.by_reporter.values()),
+            view=("broker", {}),
+            causes=(f"no_subscriber/{name}", f"at_risk/{name}", f"backlog/durable/{name}"),
+        )
+    for service in fleet.services.values():
+        if outage := service.outages.get("checkpoint"):
+            yield Problem(
+                key=f"checkpoint/{service.name}",
+                title=f"The checkpoint of {service.name} is old",
+                since_s=(fleet.at_s or now_s) - outage.for_s,
+                error=outage.error[:1000],
+                agent=service.name,
+                view=("agent", {"name": service.name}),
+                causes=(f"cannot_store/{service.node}", f"failure/{service.name}/save_when_due"),
+            )
+
+
+def _given_up(fleet: Fleet, history: HistoryIndex) -> Iterator[Problem]:
+    first: dict[tuple[str, str], str] = {}  # One error on several nodes is one cause.
+    for (node, agent), entry in history.given_up.items():
+        # The agent is back if it answers on its node, or on a node that started later.
+        later = (fleet.at_s or 0.0) > entry.at_s
+        if any(
+            (later and each.node == node) or (each.started and each.started.timestamp() > entry.at_s)
+            for each in fleet.named(agent)
+        ):
+            continue
+        restarts, key = history.series.get(("restart", agent, "")), f"given_up/{node}/{agent}"
+        yield Problem(
+            key=key,
+            title=f"{agent} was given up on node {node}",
+            since_s=entry.at_s,
+            count=1 + (restarts.count if restarts else 0),
+            error=error_of(entry),
+            stack=entry.stack,
+            agent=agent,
+            view=("agent", {"name": agent}),
+            causes=(first.setdefault((agent, entry.error_type), key),),
+        )
+
+
+def _failures(history: HistoryIndex, now_s: float) -> Iterator[Problem]:
+    current = {key: each for key, each in history.series.items() if now_s - each.latest.at_s <= QUIET_S}
+    models = {(key[1], each.latest.error_type): "/".join(key) for key, each in current.items() if key[0] == "model_failure"}
+    for (kind, agent, place), series in current.items():
+        latest = series.latest
+        given_up = f"given_up/{latest.node}/{agent}"
+        causes = {
+            "failure": (given_up, models.get((agent, latest.error_type), "")),
+            "restart": (given_up, f"failure/{agent}/{latest.behavior}"),
+            "dropped": (f"backlog/mailbox/{agent}", f"restart/{agent}/"),
+        }
+        if kind in _TITLES and series.count > 0:
+            yield Problem(
+                key=f"{kind}/{agent}/{place}",
+                title=_TITLES[kind].format(agent=agent[:200], place=place[:200]).replace(". fails", " fails"),
+                since_s=series.since_s,
+                count=series.count,
+                error=error_of(latest),
+                stack=latest.stack,
+                agent=agent,
+                view=("agent", {"name": agent}),
+                causes=causes.get(kind, ()),
+            )
+
+
+def _queues(
+    fleet: Fleet, history: HistoryIndex, behaviors: dict[str, tuple[str, str]], now_s: float
+) -> Iterator[Problem]:
+    measured_s = fleet.at_s or now_s
+    for (kind, name), trend in fleet.queues.items():
+        view = ("agent", {"name": trend.agent})
+        if trend.retrying_since_s is not None:
+            place = behaviors.get(name, ("", ""))
+            found = [series for each in ("failure", "refusal") if (series := history.series.get((each, *place)))]
+            series = max(found, key=lambda each: each.latest.at_s, default=None)
+            if measured_s - trend.retrying_since_s >= TREND_S or (series and series.count >= RETRIES * trend.retrying):
+                yield Problem(
+                    key=f"retried/{name}",
+                    title=f"{trend.agent} retries the work of {name} again and again",
+                    since_s=min(trend.retrying_since_s, series.since_s if series else now_s),
+                    count=trend.retrying,
+                    error=error_of(series.latest) if series else "",
+                    stack=series.latest.stack if series else "",
+                    agent=trend.agent,
+                    view=view,
+                    causes=(f"failure/{place[0]}/{place[1]}",),
+                )
+        if trend.grows(measured_s):
+            # A few failures do not explain a backlog, and must not hide a slow handler.
+            restarts = history.series.get(("restart", trend.agent, ""))
+            causes = [f"retried/{name}"] * (trend.retrying >= MIN_BACKLOG)
+            causes += [f"restart/{trend.agent}/"] * bool(restarts and restarts.count >= RETRIES)
+            yield Problem(
+                key=f"backlog/{kind}/{name}",
+                title=f"The backlog of {name} grows",
+                since_s=trend.since_s,
+                count=trend.waiting,
+                error=_slowest_handler(fleet, trend.agent),
+                agent=trend.agent,
+                view=view,
+                causes=(*causes, f"checkpoint/{trend.agent}"),
+            )
+
+
+def _slowest_handler(fleet: Fleet, agent: str) -> str:
+    """Describe the behavior in which an agent has spent most of its time."""
+    behaviors = [each for service in fleet.named(agent) for each in service.counters.items()]
+    name, counters = max(behaviors, key=lambda each: each[1].busy_s, default=("", None))
+    if counters is None or not (done := counters.handled + counters.failed):
+        return f"{agent} has not finished any message."
+    return f"{agent}.{name} takes {counters.busy_s / done * 1000:,.0f} ms for a message, on average since its start."
