@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from agentbus import Node
-from agentbus.cli._main import parse
 from agentbus._inspection._uplinks import reaches
+from agentbus.cli._main import parse
 from agentbus.security import Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder, Wanted

@@ -80,7 +80,9 @@ class BrokerObserver:
             await read()
         except AgentBusError as error:
             known = part != "Servers" and str(error) == self.unreadable.get("Servers")
-            self.unreadable[part] = f"{error}. {PERMIT}" if isinstance(error, Unauthorized) and not known else str(error)
+            self.unreadable[part] = (
+                f"{error}. {PERMIT}" if isinstance(error, Unauthorized) and not known else str(error)
+            )
             (self.denied.add if isinstance(error, Unauthorized) else self.denied.discard)(part)
         else:
             self.unreadable.pop(part, None)

@@ -98,15 +98,14 @@ def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
             causes=(f"singleton/{durable.singleton}",),
         )
     if durable.at_risk:
+        remedy = f"Start more subscribers, or raise the limit with Node(durable=StreamLimits({durable.at_risk}=...))."
         yield Problem(
             key=f"at_risk/{name}",
             title=f"The stream is about to drop unhandled events of {name}",
             count=durable.waiting,
             error=f"The oldest event is close to the stream's limit {durable.at_risk}.",
             view=VIEW,
-            own_remedy=f"Start more subscribers, or raise the limit with Node(durable=StreamLimits({durable.at_risk}=...))."
-            if durable.at_risk != "max_bytes"
-            else "",
+            own_remedy=remedy if durable.at_risk != "max_bytes" else "",
             causes=(f"no_subscriber/{name}", f"retried/{name}", f"backlog/durable/{name}"),
         )
 

@@ -337,7 +337,9 @@ DEFINITIONS = {
         unit="failure",
         dismissible=True,
         node_rules=(
-            NodeRule("AgentbusAgentGivenUp", 'agentbus_agents{state="failed"} > 0', f"Supervision has given up {_AGENT}."),
+            NodeRule(
+                "AgentbusAgentGivenUp", 'agentbus_agents{state="failed"} > 0', f"Supervision has given up {_AGENT}."
+            ),
         ),
     ),
     "failure": ProblemDefinition(

@@ -1,7 +1,8 @@
 """Turn the symptoms that are found into a list with one entry for each cause. This module does no I/O.
 
 One bug shows in several ways: its handler fails, its events are retried, and they become dead letters. Each symptom
-therefore names the problems that would explain it. If one of those problems exists, the symptom is listed as its effect.
+therefore names the problems that would explain it. If one of those problems exists, the symptom is listed as its
+effect.
 """
 
 from __future__ import annotations

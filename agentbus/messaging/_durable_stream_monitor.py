@@ -1,7 +1,7 @@
 """Monitors the realm's streams for durable events.
 
-The monitor warns when a stream is nearly full of unhandled events, reports events that were dropped before they were handled, and removes
-payloads and age limits that are not needed.
+The monitor warns when a stream is nearly full of unhandled events, reports events that were dropped before they were
+handled, and removes payloads and age limits that are not needed.
 """
 
 from __future__ import annotations
@@ -91,10 +91,11 @@ class StreamMonitor:
         state = await transport.stream_state(self._streams.log)
         for consumer in list(self._readers):
             await self._look_at(state, consumer)
-        # A log that is full of handled events is normal, so only the events from the oldest waiting one on count.
-        oldest = min((each.oldest_waiting or state.last + 1 for each, _ in self._readers.values()), default=state.last + 1)
         setting, share = state.fullest
-        share *= min(1.0, (state.last + 1 - oldest) / max(1, state.messages))
+        if share >= CALM:  # A log that is full of handled events is normal. Only the unhandled part counts.
+            found = [await detector.oldest_unhandled() for detector, _ in list(self._readers.values())]
+            oldest = min(filter(None, found), default=state.last + 1)
+            share *= min(1.0, (state.last + 1 - oldest) / max(1, state.messages))
         remedy = f"raise {setting} by Node(durable=StreamLimits({setting}=...)); in a realm, by Enroller(streams=...)"
         if setting == "max_bytes":
             remedy = f"raise max_bytes with {self._streams.subjects.command('cluster --max-bytes log=SIZE')}"

@@ -58,11 +58,6 @@ class LossDetector:
         self._full_at = 0  # the value of `_received` at which the subscriber may have run out of room
         self._checked_s = 0.0
 
-    @property
-    def oldest_waiting(self) -> int:
-        """The sequence number of the oldest event that waited at the last check, or 0."""
-        return self._waiting.first if self._waiting is not None else 0
-
     def subscribe(self, received: Callable[[], int]) -> None:
         """Note that this node starts to consume. `received` returns the number of events that have arrived so far."""
         self._received, self._full_at = received, 0
@@ -93,6 +88,21 @@ class LossDetector:
             self._note_room(position)
             return loss
 
+    async def oldest_unhandled(self) -> int:
+        """Return the sequence number of the oldest event that waits, runs or will be retried, or 0."""
+        assert isinstance(self._transport, Inspecting)
+        try:
+            position = await self._transport.consumer_position(self._spec.stream, self._spec.name)
+        except NoConsumer:
+            return 0
+        if isinstance(position, DetailedPosition) and position.unsettled:
+            return await self._first_after(position.settled_up_to)
+        return await self._first_after(position.reached) if position.waiting else 0
+
+    async def _first_after(self, sequence: int) -> int:
+        found = [await self._transport.after(self._spec.stream, pattern, sequence) for pattern in self._spec.filters]
+        return min((event.sequence for event in found if event is not None), default=0)
+
     async def _certain(self, gap: range) -> int:
         waiting = self._waiting
         if waiting is None:
@@ -111,8 +121,7 @@ class LossDetector:
     async def _find_waiting(self, position: Position, state: StreamState) -> _Waiting | None:
         transport, stream = self._transport, self._spec.stream
         assert isinstance(transport, Inspecting)
-        found = [await transport.after(stream, pattern, position.reached) for pattern in self._spec.filters]
-        first = min((event.sequence for event in found if event is not None), default=0)
+        first = await self._first_after(position.reached)
         now = await transport.stream_state(stream)  # `state` may be older than some of the waiting events.
         others = now.last - max(position.reached, state.first - 1) - position.waiting
         others -= max(0, first - max(position.reached + 1, now.first))  # those before the first waiting event

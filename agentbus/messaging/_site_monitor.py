@@ -144,7 +144,9 @@ class SiteMonitor:
 
     def _report(self, outbox: StreamLayout, other: str, count: int) -> None:
         self._bus.counters.lost += count
-        self._bus.shared(HistoryWriter).add("lost", name=f"the uplink from {site_of(self._bus.transport)} to {other}", count=count)
+        self._bus.shared(HistoryWriter).add(
+            "lost", name=f"the uplink from {site_of(self._bus.transport)} to {other}", count=count
+        )
         setting, share = outbox.state.fullest
         setting = setting if share > 0.5 else "max_age_s"
         self._log.error(

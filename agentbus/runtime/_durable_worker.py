@@ -42,12 +42,12 @@ from ..errors import (
     StorageFailed,
     Unauthorized,
 )
-from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._dead_letters import bury
 from ..messaging._delivery_attempt_store import AttemptStore
 from ..messaging._inbound_message import Inbound
 from ..messaging._large_message_receiver import LargeJob
 from ..messaging._large_message_sender import SLOWEST
+from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
 from ..messaging._site_streams import ContentPending

@@ -30,7 +30,15 @@ from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
 from ._expiry_warnings import (
-    ENROLL_AGAIN, NOT_RENEWED, Expiry, authority_expiry, identity_expiry, own_expiry, server_expiry, warn_daily)
+    ENROLL_AGAIN,
+    NOT_RENEWED,
+    Expiry,
+    authority_expiry,
+    identity_expiry,
+    own_expiry,
+    server_expiry,
+    warn_daily,
+)
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from .electorate import Electorate

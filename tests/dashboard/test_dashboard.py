@@ -54,6 +54,7 @@ def url(server):
 @pytest.fixture(autouse=True)
 def quick_rounds(monkeypatch):
     monkeypatch.setattr(_network, "ROUND_S", 0.2)
+    monkeypatch.setattr(_network, "BROKER_S", 0.2)
 
 
 @asynccontextmanager
@@ -82,7 +83,8 @@ async def view(page, path, condition=lambda view: True):
 
 
 def problems(view):
-    return {problem["key"]: problem for problem in view["problems"]}
+    """Return the problems of all cards by key, including their effects."""
+    return {each["key"]: each for card in view["problems"] for each in (card, *card["effects"])}
 
 
 async def act(page, name, **body):
@@ -94,7 +96,9 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
     async with troubled_shop(url) as shop:
         async with opened(tmp_path, url, signer=(shop.anna, b"")) as page:
             kinds = {"Failing", "Given up", "Vanished", "Tool", "Retried", "Dead letters", "Approval", "Budget"}
-            found = problems(await view(page, "problems", lambda v: kinds <= {p["kind"] for p in v["problems"]}))
+            found = problems(await view(page, "problems", lambda v: kinds <= {p["kind"] for p in problems(v).values()}))
+            assert [each["key"] for each in found["failure/billing/invoice"]["effects"]] == ["dead/billing.invoice"]
+            assert [each["key"] for each in found["failure/shipping/ship"]["effects"]] == ["retried/parcels"]
             assert found["given_up/back-1/labels"]["error"] == "OSError: the printer is offline"
             assert found["retried/parcels"]["error"] == "ConnectionError: the carrier's server does not answer"
             await view(page, "problems", lambda v: [k for k in problems(v) if "vanished" in k] == ["vanished/back-2"])
@@ -261,7 +265,10 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
         async with Node(identity=back, agents=[Stock()]) as node:
             for role, controls in (("operator", ["retry", "drop", "cancel", "dismiss"]), ("observer", [])):
                 async with opened(tmp_path, identity=Identity.load(realm.identity(role, [], role=role))) as page:
-                    await view(page, "problems", lambda v: v["agents"] and v["complete"])
+                    first = await view(page, "problems", lambda v: v["agents"] and (v["complete"] or v["unread"]))
+                    assert (first["complete"], first["unread"]) == (
+                        (True, []) if role == "operator" else (False, ["Broker", "History"])
+                    )
                     await fail(node, role)  # an observer has no history, and finds the failure in the counters
                     await view(page, "problems", lambda v: any(role in p["error"] for p in v["problems"]))  # noqa: B023
                     answer = (await page.get("/api/problems")).json()
@@ -292,7 +299,7 @@ async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_
                 server.kill()
                 facts = await view(page, "problems", lambda v: not v["complete"])
             answer = (await page.get("/api/problems")).json()
-        assert (facts["agents"], facts["problems"], answer["connected"]) == (1, [], False)
+        assert (facts["agents"], answer["connected"]) == (1, False)
         assert answer["age_s"] > 0
         assert (await end(process, signal.SIGTERM)).status == 0
 

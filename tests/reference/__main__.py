@@ -1,4 +1,4 @@
-"""``python -m tests.reference``: writes docs/reference/ and alerts.yml; with ``--check`` says whether it is up to date."""
+"""``python -m tests.reference`` writes docs/reference/ and alerts.yml. With ``--check``, it compares the pages."""
 
 from __future__ import annotations
 

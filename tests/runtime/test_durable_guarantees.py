@@ -299,6 +299,23 @@ def test_a_full_log_is_told_before_it_drops_and_after() -> None:
     Simulation(seed=3, limit_s=1e6).run(scenario)
 
 
+def test_a_log_that_is_full_of_handled_events_causes_no_warning() -> None:
+    done: list[str] = []
+    logged: list[dict[str, Any]] = []
+
+    async def scenario(sim: Simulation) -> None:
+        agents = {"j": Jobs(Counter[str](), done, {"149": asyncio.Event()})}
+        node = await sim.node("n", agents=agents, durable=StreamLimits(max_messages=100))
+        node.stream_watch._log = Told(logged)  # type: ignore[assignment]
+        for number in range(150):
+            await order(node, str(number))
+            await sim.sleep(0.5)
+        await sim.sleep(11.0)
+        assert (len(done), logged) == (149, [])
+
+    Simulation(seed=3, limit_s=1e6).run(scenario)
+
+
 def test_events_that_the_log_drops_before_they_are_handled_are_counted_and_told() -> None:
     told: list[dict[str, Any]] = []
 

@@ -73,7 +73,9 @@ async def serve(arguments: Namespace) -> None:
             output.record(addresses | {"metrics_token_file": str(dashboard.metrics_token_file)})
         else:
             output.line(f"Dashboard of realm {arguments.realm}: {dashboard.link}")
-            output.note(f"Prometheus can scrape {dashboard.url}/metrics with the token in {dashboard.metrics_token_file}")
+            output.note(
+                f"Prometheus can scrape {dashboard.url}/metrics with the token in {dashboard.metrics_token_file}"
+            )
         sys.stdout.flush()
         if arguments.public_url:
             output.note(f"listening on {dashboard.local_url}")

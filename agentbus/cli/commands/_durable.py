@@ -104,12 +104,12 @@ async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
         found = {each.name: (each, agents) for each, agents in await _read(link, arguments.realm)}
         if name not in found:
             listing = again(arguments, "durable", "ls")
-            raise UsageError(f"there is no durable name {name!r}{meant(name, found) or '.'} Run: {listing}")
+            raise UsageError(f"there is no durable name {name!r}{meant(name, found) or '.'} See: {listing}")
         durable, agents = found[name]
         if durable.singleton:
             raise Refused(
-                f"{name} belongs to the checkpoint of the singleton {durable.singleton}. Remove the handler and run the "
-                f"singleton once, or delete its whole state with Checkpoints.forget({durable.singleton!r})"
+                f"{name} belongs to the checkpoint of the singleton {durable.singleton}. Remove the handler and run "
+                f"the singleton once, or delete its whole state with Checkpoints.forget({durable.singleton!r})"
             )
         if agents or durable.pulling:
             raise Refused(

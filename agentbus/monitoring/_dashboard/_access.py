@@ -75,7 +75,9 @@ class TokenCheck:
         if request.scope["path"] == "/metrics":
             if hmac.compare_digest(bearer.encode(errors="replace"), self._metrics_token.encode()):
                 return None
-            return error_response(401, "The token is missing or wrong. Send the content of metrics-token as a bearer token", headers)
+            return error_response(
+                401, "The token is missing or wrong. Send the content of metrics-token as a bearer token", headers
+            )
         if "text/html" in request.headers.get("accept", ""):
             return HTMLResponse(self._locked, 401, headers)
         return error_response(401, "The token is missing or wrong. Open the link that the command printed", headers)

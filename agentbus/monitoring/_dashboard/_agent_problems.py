@@ -76,7 +76,9 @@ def _given_up(fleet: Fleet, history: HistoryIndex) -> Iterator[Problem]:
 
 def _failures(history: HistoryIndex, now_s: float) -> Iterator[Problem]:
     current = {key: each for key, each in history.series.items() if now_s - each.latest.at_s <= QUIET_S}
-    models = {(key[1], each.latest.error_type): "/".join(key) for key, each in current.items() if key[0] == "model_failure"}
+    models = {
+        (key[1], each.latest.error_type): "/".join(key) for key, each in current.items() if key[0] == "model_failure"
+    }
     for (kind, agent, place), series in current.items():
         latest = series.latest
         given_up = f"given_up/{latest.node}/{agent}"

@@ -18,7 +18,11 @@ ROWS = 100
 def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> dict[str, Any]:
     """The streams and the durable names must contain the string `search`. Those that need attention come first."""
     broker, cluster, search = facts.broker, facts.broker.cluster, search.strip().lower()
-    subscribed, keys, offline = subscribers(facts.fleet.services.values()), {each.key for each in problems}, cluster.offline
+    subscribed, keys, offline = (
+        subscribers(facts.fleet.services.values()),
+        {each.key for each in problems},
+        cluster.offline,
+    )
     streams = [each for each in cluster.streams if search in each.name.lower()]
     streams.sort(key=lambda each: (bool(each.leader), not each.offline, -each.bytes))
     durables = sorted((each for each in broker.durables if search in each.name.lower()), key=lambda each: -each.waiting)
@@ -39,7 +43,9 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
             {name: getattr(each, name) for name in ("name", "node", "idle_s", "checkpoint_age_s")}
             for each in broker.singletons[:ROWS]
         ],
-        "sites": [asdict(each) | {"silent_s": each.silent_s if isfinite(each.silent_s) else None} for each in broker.uplinks],
+        "sites": [
+            asdict(each) | {"silent_s": each.silent_s if isfinite(each.silent_s) else None} for each in broker.uplinks
+        ],
         "expiries": [
             {"subject": each.subject, "expires_s": each.expires_s}
             for each in sorted(expiries(facts), key=lambda each: each.expires_s)[:ROWS]

@@ -100,7 +100,9 @@ def reported_expiries(value: object) -> Iterator[ReportedExpiry]:
 def started_agents(entry: HistoryEntry) -> list[str]:
     """Return the agents with which a node has started. Older nodes do not report them."""
     value = entry.details.get("agents")
-    return [each[:200] for each in cast("list[object]", value) if isinstance(each, str)] if isinstance(value, list) else []
+    return (
+        [each[:200] for each in cast("list[object]", value) if isinstance(each, str)] if isinstance(value, list) else []
+    )
 
 
 @dataclass(slots=True)

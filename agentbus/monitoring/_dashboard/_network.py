@@ -119,7 +119,9 @@ class NetworkFacts:
         }
         for source, (read, period_s) in sources.items():
             if not self.may_read(source):
-                self.notices.append(f"{source}: not shown, because the role {self._role} has no access. Use an operator.")
+                self.notices.append(
+                    f"{source}: not shown, because the role {self._role} has no access. Use an operator."
+                )
             elif source in missing_extras:
                 self.notices.append(f"{source}: not shown. Install 'agentbus-network[{missing_extras[source]}]'.")
             else:

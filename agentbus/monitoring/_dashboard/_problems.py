@@ -1,4 +1,4 @@
-"""Decide what is wrong now. The first view, the notifications and the metrics all use this list. No I/O happens here."""
+"""Decide what is wrong now, for the first view, the notifications and the metrics. This module does no I/O."""
 
 from __future__ import annotations
 

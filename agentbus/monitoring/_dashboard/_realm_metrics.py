@@ -76,10 +76,18 @@ class _RealmCollector:
         for name, text, values in (
             ("messages", "Messages in a stream.", [each.messages for each in cluster.streams]),
             ("bytes", "The size of a stream.", [each.bytes for each in cluster.streams]),
-            ("limit_bytes", "The size limit of a stream.", [max(0, each.max_bytes) or None for each in cluster.streams]),
+            (
+                "limit_bytes",
+                "The size limit of a stream.",
+                [max(0, each.max_bytes) or None for each in cluster.streams],
+            ),
             ("replicas", "The configured replicas of a stream.", [each.replicas for each in cluster.streams]),
             ("offline_replicas", "Replicas that do not answer.", [len(each.offline) for each in cluster.streams]),
-            ("replica_lag", "Operations by which the slowest replica is behind.", [each.lag for each in cluster.streams]),
+            (
+                "replica_lag",
+                "Operations by which the slowest replica is behind.",
+                [each.lag for each in cluster.streams],
+            ),
         ):
             names = ((each.name,) for each in cluster.streams)
             yield self._gauge(f"stream_{name}", text, ("stream",), zip(names, values, strict=True))

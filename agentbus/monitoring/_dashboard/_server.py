@@ -107,7 +107,9 @@ class Dashboard:
         self.link = f"{self.url}/?token={self._token}"
         self.facts.start({name: extra for name, (extra, needed) in EXTRAS.items() if not all(map(find_spec, needed))})
         if self._notify is not None:
-            notifier = WebhookNotifier(self._notify, self.facts, self.views.problems, self.url, self._folder, resolved=self._notify_resolved)
+            notifier = WebhookNotifier(
+                self._notify, self.facts, self.views.problems, self.url, self._folder, resolved=self._notify_resolved
+            )
             self.facts.spawn(notifier.run(), "notifications")
         return self
 

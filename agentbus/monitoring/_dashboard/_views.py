@@ -14,6 +14,7 @@ from ..._inspection._discovery import Service
 from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
 from ...messaging._realm_event_history import HistoryEntry
+from ._broker_view import broker_view
 from ._history_index import (
     FAILURES,
     TurnTotals,
@@ -27,7 +28,6 @@ from ._history_index import (
 from ._network import ANSWER_S, NetworkFacts
 from ._pending import LetterSummary
 from ._problems import ProblemList
-from ._broker_view import broker_view
 from ._samples import HOUR_S
 from ._waterfall import ask_for_steps, waterfall
 

@@ -62,7 +62,8 @@ def _encode_progress(progress: Progress) -> wire.CheckpointProgress:
 
 def _decode_progress(progress: wire.CheckpointProgress) -> Progress:
     positions = {
-        name: StreamPosition(one.after, one.time_s, dict(one.open), tuple(one.filters)) for name, one in progress.positions.items()
+        name: StreamPosition(one.after, one.time_s, dict(one.open), tuple(one.filters))
+        for name, one in progress.positions.items()
     }
     return Progress(progress.crashes, positions)
 

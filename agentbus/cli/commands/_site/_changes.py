@@ -10,6 +10,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from agentbus._inspection._uplinks import reaches, uplink_status
 from agentbus._subjects import DEFAULT_REALM
 from agentbus.errors import ConfigurationError, NotConnected, Refused
 from agentbus.messaging._site_placement import HUB, Placement, site_of
@@ -26,7 +27,6 @@ from ..._common_options import tell
 from ..._error_output import UsageError
 from ..._output import note
 from ._plain_folder import PlainSiteFolder
-from agentbus._inspection._uplinks import reaches, uplink_status
 from ._store_seeding import START_S, offline_server
 
 if TYPE_CHECKING:

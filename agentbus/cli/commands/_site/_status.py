@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from argparse import Namespace
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from math import inf
 from time import time
 
 from agentbus._inspection._uplinks import UplinkStatus, uplink_status
-from agentbus.errors import ConfigurationError, StorageFailed
-from agentbus.messaging._site_placement import Placement, in_domain, locate, outbox_name, site_of
-from agentbus.transports._domains import DomainTransport, SourceState, StreamLayout
-from agentbus.transports._interface import Transport
+from agentbus.errors import ConfigurationError
+from agentbus.messaging._site_placement import locate
 
 from ..._broker_connection import linked
 from ..._output import record, table
