@@ -277,9 +277,9 @@ class Context(Speaker):
 
     @property
     def log(self) -> upward.FilteringBoundLogger:
-        """A structlog-style logger that is bound to the realm, the node, the agent and the message id."""
+        """A structlog-style logger that is bound to the realm, the node, the agent, the message id and the trace id."""
         message_id = self.message_id
-        return self._host.log.bind(message_id=message_id) if message_id else self._host.log
+        return self._host.log.bind(message_id=message_id, trace_id=self.trace[3:35]) if message_id else self._host.log
 
     @property
     def peers(self) -> PeerView:

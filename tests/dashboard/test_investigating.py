@@ -11,16 +11,18 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Node, __version__, on, rpc
 from agentbus._inspection._discovery import Service
+from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.demos._temporary_realm import secured
 from agentbus.messaging._dead_letters import TRACEBACK_BYTES
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._waterfall import waterfall
 from agentbus.observability._process_usage import ProcessUsage
 from agentbus.runtime._model_and_tool_metrics import MAX_STEPS, call_elsewhere, metered_turn, tool_call, turn_step
-from agentbus.security import Identity
+from agentbus.security import Identity, KeyPair
+from agentbus.security.approvals import Approvals
 from agentbus.security.realm._permissions import Layout
 
-from .shop import RESUME, Order
+from .shop import RESUME, Order, scripted
 from .test_dashboard import act, opened, quick_rounds, server, url, view  # noqa: F401 - fixtures
 
 # ruff: noqa: F811
@@ -147,6 +149,33 @@ async def test_a_turn_has_steps_while_it_runs_and_after_it_has_ended(tmp_path, u
     model, approval, tool = ended["steps"][-3:]
     assert (model["tokens"], approval["name"], tool["error"], ended["omitted"]) == (7, "refunds", "KeyError", 2)
     assert model["end_s"] <= approval["start_s"] < running["duration_s"] < approval["end_s"] <= tool["start_s"]
+
+
+async def test_a_wait_for_approval_is_a_step_between_the_model_and_its_tool(tmp_path, url):
+    class Clerk(Agent):
+        model = Model(scripted)
+
+        @rpc(Ask, Part)
+        async def chat(self, ask, ctx):
+            async with ctx.session(ask.session) as session:
+                async for part in self.model.talk(session, ask.text, tools=[self.availability]):
+                    yield part
+
+        @tool(approval="stock")
+        async def availability(self, item: str) -> str:
+            """Check that an item is in stock."""
+            return item
+
+    anna = KeyPair.create()
+    agents = [Clerk(), Approvals(approvers=[anna.public])]
+    async with Node(url, realm="shop", agents=agents) as node, opened(tmp_path, url, signer=(anna, b"")) as page:
+        async with node.stream(Clerk.chat, Ask(session="s", text="Boats?"), to="clerk") as answer:
+            (call,) = (await view(page, "approvals", lambda v: v["calls"]))["calls"]
+            (turn,) = (await view(page, "conversations", lambda v: v["running"]))["running"]
+            assert (await act(page, "approve", id=call["id"], sha256=call["sha256"])).is_success
+            assert [part async for part in answer]
+        steps = (await view(page, f"turn?id={turn['id']}", lambda v: v["turns"]))["steps"]
+    assert [step["kind"] for step in steps] == ["model", "approval", "tool", "model"]
 
 
 def test_waterfall_tolerates_older_and_malformed_entries():

@@ -21,6 +21,7 @@ from ...approvals import AwaitedApproval, question_of
 from ...messaging._port_replies import send_note
 from ...messaging._request_call import ON_WAIT, RequestCall
 from ...messaging._serialization import Signs, clip
+from ...runtime._model_and_tool_metrics import turn_step
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
 """Takes an approval's name, and returns a context that lasts while the person is being asked."""
@@ -40,7 +41,7 @@ def waiting(approval: str, ctx: Context) -> AbstractContextManager[None]:
 
 @contextmanager
 def _reported(approval: str, ctx: Context, listeners: tuple[Listener, ...]) -> Generator[None, None, None]:
-    with ExitStack() as stack:
+    with turn_step(ctx, "approval", approval), ExitStack() as stack:
         for listener in listeners:
             stack.enter_context(listener(approval))
         _tell_requester(ctx, approval)

@@ -60,13 +60,16 @@ class AgentTool:
 
     async def call(self, arguments: str, ctx: Context) -> str:
         """See `Tool.call`. A call is never repeated, and never goes to another agent."""
+        began_s = ctx.now()
         try:
             result = await self._ask_owner(arguments, ctx)
         except _NoResult as missing:  # no agent that runs the tool has counted this call
             with tool_call(ctx, self.name) as call:
+                call.began_s = began_s
                 call.fail(missing.__cause__ or NoResponders(str(missing)))
             return FailureText(missing)
         with call_elsewhere(ctx, "tool", self.name) as call:
+            call.began_s = began_s
             call.error = ToolFailed() if isinstance(result, FailureText) else None
         return result
 
