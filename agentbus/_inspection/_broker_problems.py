@@ -82,7 +82,9 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
             causes=tuple(f"server/{server.name}" for server in offline),
         )
     if few := [f"{each.name} has {each.replicas} of {cluster.wanted_replicas}" for each in cluster.underreplicated]:
-        yield Problem(key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few), view=VIEW)
+        yield Problem(
+            key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few), view=VIEW
+        )
 
 
 def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:

@@ -125,10 +125,15 @@ async def test_each_view_and_control(server, tmp_path, monkeypatch):
                 server.kill()
                 await expect(page.get_by_role("alert")).to_contain_text("The broker is not reachable")
                 await expect(page.locator("#age")).to_contain_text(re.compile(r"Facts are \d+ s old"))
-                await check_accessibility(page)
+                await follow(page, "Problems")
+                await expect(page.locator("main.stale .current")).to_contain_text("The broker is not reachable")
+                await check_view(page, "stale", "Start the servers")
 
 
 async def look_at_views(page):
+    await follow(page, "Broker")
+    await check_view(page, "broker", "dashboard_shop.Parcel")
+    await expect(page.locator("main")).to_contain_text("agentbus_shop_log")
     await follow(page, "Nodes")
     await expect(page.locator(".process").first).to_contain_text(re.compile(r"CPU[\d.]+ %Memory[\d,.]+ MiB"))
     await check_view(page, "nodes", "labels (given up)")

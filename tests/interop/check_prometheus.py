@@ -14,7 +14,12 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 import agentbus.monitoring
 from agentbus import HandlerFailed, Node
+from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus.monitoring import Monitor
+from agentbus.testing import Cluster
+from bench.incidents.shop import Billing, Order
+from bench.incidents.watch import Watch
+from bench.site_network import until
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat, get
 from tests.nats_server import free_port
 
@@ -33,6 +38,13 @@ CASES = {
     "AgentbusEventsRetried": {"agentbus_durable_retrying_events": ("0x85 1x5", "0x60 1x30")},
     "AgentbusDeadLetters": {"agentbus_dead_letters_total": ("2x90", "2x85 3x5")},
     "AgentbusEventsLost": {"agentbus_lost_events_total": ("0x90", "0x10 5x80")},
+    "AgentbusCannotStore": {"agentbus_node_storage_outages_total": ("1x90", "1x87 2x3")},
+    "AgentbusCrashLoop": {"agentbus_worker_restarts_total": ("0x87 1x3", "0x85 1+1x5")},
+    "AgentbusWorkersDown": {
+        'agentbus_worker_up{worker="1"}': ("0x90", "0x90"),
+        'agentbus_worker_up{worker="2"}': ("1x90", "1x85 0x5"),
+    },
+    "AgentbusDashboardDown": {"up": ("1x90", "1x85 0x5"), "agentbus_realm_connected": ("1x90", "1x85")},
     **{
         f"Agentbus{kind.title()}Fails": {
             f"agentbus_{kind}_calls_total": ("0+10x90", "0+10x90"),
@@ -50,6 +62,11 @@ def promtool(*words, text=None):
 
 def test_each_alert_fires_in_trouble_and_only_then(tmp_path):
     assert set(CASES) == {rule["alert"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
+    of_realm = [
+        (each.alert, {f'agentbus_realm_problem{{realm="shop",kind="{kind}",title="t"}}': ("1x60 stale", "1x90")})
+        for kind, each in DEFINITIONS.items()
+        if each.alert
+    ]
     tests = [
         {
             "interval": "1m",
@@ -62,7 +79,7 @@ def test_each_alert_fires_in_trouble_and_only_then(tmp_path):
                 }
             ],
         }
-        for alert, series in CASES.items()
+        for alert, series in (*CASES.items(), *of_realm)
         for trouble in (False, True)
     ]
     (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
@@ -86,6 +103,9 @@ async def test_prometheus_answers_each_query_of_the_dashboard_with_data(tmp_path
     queries = [re.sub(r"\$__\w+", "1m", target["expr"]).replace("$instance", ".*") for target in targets]
     # The variable `instance` and the alert rules must name metrics that exist, too.
     names = set(re.findall(r"agentbus_\w+", ALERTS.read_text() + json.dumps(dashboard["templating"])))
+    names = {
+        name for name in names if not name.startswith(("agentbus_realm_", "agentbus_worker_"))
+    }  # of other programs
     missing, port, monitor = {*queries, *names}, free_port(), Monitor(port=0)
 
     async with Node("memory://", agents=[Library(), Assistant(), Clerk(), Packer(), monitor]) as node:
@@ -107,3 +127,14 @@ async def test_prometheus_answers_each_query_of_the_dashboard_with_data(tmp_path
         _, text = await get(monitor.url, "/metrics")
     assert not missing
     promtool("check", "metrics", text=text)
+
+
+async def test_a_backlog_without_a_subscriber_fires_an_alert_that_names_it(tmp_path):
+    async with Cluster(1) as cluster, Watch(tmp_path, "--url", cluster.url, scrape_s=1) as watch:
+        async with Node(cluster.url, agents=[Billing()]):
+            pass
+        async with Node(cluster.url) as shop:
+            await shop.publish(Order(number=1), durable=True)
+        await until(lambda: watch.alerted("No agent subscribes to billing"), poll_s=0.2)
+        assert [each["labels"]["alertname"] for each in await watch.alerts()] == ["AgentbusNoSubscriber"]
+        promtool("check", "metrics", text=(await watch.page.get("/metrics")).text)
