@@ -12,7 +12,7 @@ from agentbus.storage import CheckpointedAgent
 
 class Order(Message, package="incidents"):
     number: int
-    note: str
+    note: str = ""
 
 
 class Refund(Message, package="incidents"):

@@ -78,7 +78,7 @@ async def view(page, path, condition=lambda view: True):
         answer = (await page.get(f"/api/{path}")).raise_for_status().json()
         if condition(answer["view"]):
             return answer["view"]
-        assert time.monotonic() < deadline, answer
+        assert time.monotonic() < deadline, json.dumps(answer)
         await asyncio.sleep(0.05)
 
 

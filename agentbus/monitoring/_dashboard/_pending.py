@@ -16,6 +16,7 @@ from ..._inspection._queries import CommandConnection
 from ...messaging._dead_letters import DeadLetter
 from ...runtime._node import Node
 from ...transports._interface import Inspecting
+from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 
 if TYPE_CHECKING:
     from ..._inspection._approvals import ListedCall
@@ -87,8 +88,13 @@ class PendingWork:
         node = self._node
         assert isinstance(node.transport, Inspecting)
         async with self._reading_letters:
-            await node.streams.ensure()
-            state = await node.transport.stream_state(node.streams.dead)
+            try:
+                state = await node.transport.stream_state(node.streams.dead)
+            except ApiError as error:
+                if error.number != STREAM_MISSING:
+                    raise
+                self.letters, self._stored = [], (0, 0)  # Creating the streams here would give them the default limits.
+                return
             messages, last = self._stored
             if (state.messages, state.last) == self._stored:
                 return
