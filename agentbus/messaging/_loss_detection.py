@@ -6,7 +6,7 @@ nothing. The node therefore compares each gap with what the broker reported at t
 
 * The numbers that were known not to be waiting for the consumer are harmless. So is the whole gap if the subscriber had
   room for more events all the time, because the broker would have delivered them.
-* The events that were known to be waiting are lost.
+* The events that were known to be waiting are lost. So are some others, if the waiting events fill the whole log.
 * For any other number, the node cannot tell.
 """
 
@@ -79,6 +79,9 @@ class LossDetector:
             cleared = self._cleared if self._cleared <= state.last else 0  # The log may have been restored.
             gap = range(max(position.reached, cleared) + 1, state.first)
             certain = await self._certain(gap) if gap else 0
+            if gap and not certain and await self._has_overflowed(position, state):
+                alone = state.consumers is not None and state.consumers <= 2  # A subscription has two consumers.
+                certain = len(gap) if alone else 1
             loss = Loss(certain, len(gap) if certain or not self._had_room() else 0)
             self._waiting = await self._find_waiting(position, state) if position.waiting else None
             if self._waiting is not None:
@@ -113,6 +116,12 @@ class LossDetector:
         if certain and len(gap) > len(known) and not waiting.others and await self._owns_the_log():
             return len(gap)
         return certain
+
+    async def _has_overflowed(self, position: Position, state: StreamState) -> bool:
+        """Return whether the consumer's waiting events alone fill the log, so that each new event displaces one."""
+        room = state.limits.max_bytes - state.size
+        full = state.messages == state.limits.max_messages or 0 <= room * state.messages < state.size
+        return full and position.waiting >= state.messages and await self._owns_the_log()
 
     async def _owns_the_log(self) -> bool:
         subjects = await self._transport.subjects(self._spec.stream, ">")

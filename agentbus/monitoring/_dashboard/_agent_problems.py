@@ -136,7 +136,7 @@ def _queues(
                 error=_slowest_handler(fleet, trend.agent),
                 agent=trend.agent,
                 view=view,
-                causes=(*causes, f"checkpoint/{trend.agent}"),
+                causes=(*causes, f"checkpoint/{trend.agent}", f"backlog/mailbox/{trend.agent}"),
             )
 
 
