@@ -7,6 +7,7 @@ and ``Host`` headers reveal both. Bodies are read here, so that no parser sees o
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
@@ -17,6 +18,7 @@ from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
+from starlette.middleware.cors import CORSMiddleware
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Match
@@ -28,6 +30,18 @@ MAX_BODY_BYTES = 4 << 20
 MAX_JSON_DEPTH = 64
 DISCARD_S = 2.0
 """Seconds for which we discard a body that is too large. Many clients read the response only after sending."""
+PUBLIC_URL = "agentbus.public_url"
+"""The key in a request's scope of the public URL that the client has used. The value is empty if there is none."""
+BODY_LIMIT = "agentbus.body_limit"
+"""The key in a request's scope with which a middleware sets another limit for the request's body."""
+EXPOSED_HEADERS = (
+    "Agentbus-Status",
+    "Idempotent-Replayed",
+    "Mcp-Session-Id",
+    "Retry-After",
+    "WWW-Authenticate",
+    "X-Should-Retry",
+)
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 _DEPTH_CHANGE = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
@@ -36,7 +50,8 @@ def web_app(
     routes: Sequence[BaseRoute],
     *,
     host: str = "127.0.0.1",
-    public_url: str | None = None,
+    public_url: str | Sequence[str] | None = None,
+    allow_origins: Sequence[str] = (),
     max_body_bytes: int = MAX_BODY_BYTES,
     middleware: Sequence[Middleware] = (),
 ) -> Starlette:
@@ -45,12 +60,19 @@ def web_app(
     Args:
         routes: The routes, without the path prefix of `public_url`.
         host: The address that the server listens on. Loopback names and the machine's own addresses are accepted too.
-        public_url: The address of a proxy in front of the server. The proxy may remove the path prefix or keep it.
+        public_url: The address of a proxy in front of the server, or several addresses. A proxy may remove the path
+            prefix or keep it.
+        allow_origins: The origins of foreign web pages that may send requests and read the responses, or ``*``.
         max_body_bytes: Larger bodies receive status 413.
         middleware: Runs after the checks of ``Host`` and ``Origin``, and before the body is read.
     """
+    urls = [checked_public_url(url) for url in ([public_url] if isinstance(public_url, str) else public_url or ())]
+    cors = Middleware(
+        CORSMiddleware, allow_origins, allow_methods=["*"], allow_headers=["*"], expose_headers=EXPOSED_HEADERS
+    )
     checks = [
-        Middleware(_AddressCheck, routes, host, checked_public_url(public_url)),
+        Middleware(_AddressCheck, routes, host, list(filter(None, urls)), allow_origins),
+        *([cors] if allow_origins else []),
         *middleware,
         Middleware(_BodyCheck, max_body_bytes),
     ]
@@ -94,6 +116,16 @@ def checked_public_url(url: str | None) -> str:
     return url.rstrip("/")
 
 
+def checked_origin(origin: str) -> str:
+    """Return an origin as browsers send it. Raises `ConfigurationError` if it is invalid."""
+    found = re.fullmatch(r"(\*|null|[a-z][a-z0-9+.-]*://[^/?#@*\s]*)/?", origin.lower())
+    if found is None:
+        raise ConfigurationError(
+            f"{origin!r} is not a valid --allow-origin (allow_origin=). Write it like https://app.example.org"
+        )
+    return found[1].removesuffix({"http": ":80", "https": ":443"}.get(found[1].partition(":")[0], ""))
+
+
 def _origin(url: str) -> tuple[str, str, int]:
     """Return the scheme, host and port of a URL. They are empty if the URL is malformed."""
     try:
@@ -111,15 +143,29 @@ async def _render(request: Request, error: Exception) -> Response:
 class _AddressCheck:
     """Refuses a foreign ``Host`` or ``Origin``, and removes the path prefix of the public URL."""
 
-    def __init__(self, app: ASGIApp, routes: Sequence[BaseRoute], host: str, public_url: str) -> None:
-        self._app, self._routes = app, routes
-        self._public = _origin(public_url) if public_url else None
-        self._hosts = {host.lower(), _origin(public_url)[1]} - {""}
-        self._prefix = unquote(urlsplit(public_url).path)
+    def __init__(
+        self, app: ASGIApp, routes: Sequence[BaseRoute], host: str, public_urls: Sequence[str], allowed: Sequence[str]
+    ) -> None:
+        self._app, self._routes, self._allowed = app, routes, allowed
+        self._public = {url: (_origin(url), unquote(urlsplit(url).path)) for url in public_urls}
+        self._origins = {origin for origin, _ in self._public.values()}
+        self._hosts = {host.lower(), *(origin[1] for origin in self._origins)} - {""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         app = self._refusal(scope) or self._app
-        await app(self._without_prefix(scope), receive, send)
+        scope[PUBLIC_URL] = url = self._public_url(scope) if self._public else ""
+        await app(self._without_prefix(scope, self._public[url][1]) if url else scope, receive, send)
+
+    def _public_url(self, scope: Scope) -> str:
+        """Return the public URL that fits the request best. The first URL wins a tie."""
+        host = Headers(scope=scope).get("host", "")
+
+        def fit(url: str) -> tuple[bool, int, bool]:
+            origin, prefix = self._public[url]
+            asked = _origin(f"{origin[0]}://{host}")
+            return asked[1] == origin[1], len(prefix) * f"{scope['path']}/".startswith(f"{prefix}/"), asked == origin
+
+        return max(self._public, key=fit)
 
     def _refusal(self, scope: Scope) -> Response | None:
         headers = Headers(scope=scope)
@@ -128,15 +174,16 @@ class _AddressCheck:
         remedy = "If clients use this address, start the server with it as --public-url (public_url= in Python)"
         if "@" in host or not (own[1] in self._hosts or is_loopback(own[1]) or own[1] == scope["server"][0]):
             return error_response(421, f"the Host {host!r} is not an address of this server. {remedy}")
-        if origin is not None and _origin(origin) not in (own, self._public):
-            return error_response(403, f"the Origin {origin!r} is not an address of this server. {remedy}")
-        return None
+        if origin is None or {origin, "*"} & {*self._allowed} or _origin(origin) in (own, *self._origins):
+            return None
+        remedy += ". To let another web page use a gateway, pass that page's origin as --allow-origin"
+        return error_response(403, f"the Origin {origin!r} is not an address of this server. {remedy}")
 
-    def _without_prefix(self, scope: Scope) -> Scope:
-        if not self._prefix or not f"{scope['path']}/".startswith(f"{self._prefix}/"):
+    def _without_prefix(self, scope: Scope, prefix: str) -> Scope:
+        if not prefix or not f"{scope['path']}/".startswith(f"{prefix}/"):
             return scope
         # A prefix such as /agents can also be the start of a route, if the proxy has removed the prefix already.
-        inner = {**scope, "path": scope["path"].removeprefix(self._prefix) or "/"}
+        inner = {**scope, "path": scope["path"].removeprefix(prefix) or "/"}
         return inner if any(route.matches(inner)[0] is not Match.NONE for route in self._routes) else scope
 
 
@@ -157,14 +204,15 @@ class _BodyCheck:
         await self._app(scope, receive, send)
 
     async def _read(self, request: Request) -> bytes:
-        too_large = f"the body is larger than {self._max_bytes:,} bytes. Send less in one request"
+        max_bytes: int = request.scope.get(BODY_LIMIT, self._max_bytes)
+        too_large = f"the body is larger than {max_bytes:,} bytes. Send less in one request"
         announced = int(request.headers.get("content-length", 0))
-        if announced > self._max_bytes and "expect" in request.headers:
+        if announced > max_bytes and "expect" in request.headers:
             raise HTTPException(413, too_large)
         body, chunks = bytearray(), request.stream()
         async for chunk in chunks:
             body += chunk
-            if max(announced, len(body)) > self._max_bytes:
+            if max(announced, len(body)) > max_bytes:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(DISCARD_S):
                         async for _ in chunks:

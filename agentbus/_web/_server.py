@@ -10,7 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import socket
 import ssl
+import struct
+from contextlib import suppress
 from email.utils import formatdate
 from functools import partial
 from typing import Any, Self
@@ -102,13 +105,23 @@ class WebServer:
         port = self._listeners[0].sockets[0].getsockname()[1]
         self.url = f"{'https' if self._tls else 'http'}://{f'[{host}]' if ':' in host else host}:{port}"
 
-    async def stop(self) -> None:
-        """Close all connections, and return when all handlers have ended."""
+    def stop_listening(self) -> None:
+        """Accept no more connections. A connection that has an open request is closed after the response."""
         for listener in self._listeners:
             listener.close()
+        for connection in self._state.connections:
+            if cycle := getattr(connection, "cycle", None):
+                cycle.keep_alive = False
+
+    async def stop(self) -> None:
+        """Close all connections, and return when all handlers have ended."""
+        self.stop_listening()
         try:
             await self._wait_for_handlers()
         finally:
+            for connection in self._state.connections:
+                if isinstance(connection, _GuardedProtocol):
+                    connection.reset_if_unfinished()
             for transport in list(self._transports):
                 transport.abort()  # A connection whose client does not read would never close.
         await asyncio.sleep(0)
@@ -221,7 +234,16 @@ class _GuardedProtocol(H11Protocol):
         else:
             self._timer = self.loop.call_later(self._patience_s / 4, self._check_progress)
 
+    def reset_if_unfinished(self) -> None:
+        """Make closing send a TCP reset, because in HTTP/1.0 an orderly close marks the end of a complete body."""
+        cycle, has_unsent = self.cycle, self.transport.get_write_buffer_size()
+        if cycle and cycle.scope["http_version"] == "1.0" and (has_unsent or not cycle.response_complete):
+            with suppress(OSError, AttributeError):  # The connection is closed already.
+                own = self.transport.get_extra_info("socket")
+                own.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
     def _abort(self) -> None:
+        self.reset_if_unfinished()
         if self.cycle:
             self.cycle.disconnected = True  # Otherwise uvicorn logs the unfinished response as an error.
         self.transport.abort()

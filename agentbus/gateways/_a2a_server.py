@@ -7,7 +7,7 @@ process, so we implement `RequestHandler` on top of `TaskManager`.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Generator, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import NoReturn
 from uuid import uuid4
@@ -36,26 +36,32 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..conversations import Ask, Part
-from ..errors import AgentBusError, NoResponders, said
+from ..errors import AgentBusError, NoResponders
 from ._a2a_task import ENDED, LiveTask, TaskEvent, text_of_part
-from ._a2a_task_manager import TaskManager, scope_of
-from ._frontend import Frontend, client_of, trace_of
-from ._responses import while_connected
+from ._a2a_task_manager import KEEP_S, TaskManager, scope_of
+from ._endings import Ending
+from ._frontend import Frontend, caller_of, client_of, trace_of
+from ._idempotency import idempotent
+from ._quota import ENTRY_BYTES
+from ._responses import SlowResponse, while_connected
 
 PATH = "/a2a/{agent}"
 LONGEST_CONTEXT_ID = 1024
 BINDINGS = ("JSONRPC", "HTTP+JSON")
 ON_LEAVE = "agentbus.on_leave"
 """The key in a request's scope of the `ExitStack` that is closed when the request has ended."""
+FAILURE = "agentbus.failure"
+"""The key in a request's scope of the `Ending`, if the request has failed without a task to show."""
+STREAMING_METHODS = ("SendStreamingMessage", "SubscribeToTask", "message/stream", "tasks/resubscribe")
 
 
 @asynccontextmanager
 async def a2a_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
-    async with aclosing(TaskManager(frontend.ctx, frontend.bucket)) as tasks:
+    async with aclosing(TaskManager(frontend.ctx, frontend.store.all)) as tasks:
+        frontend.drain.interrupts.add(tasks.detach_readers)
         handler, contexts = _A2aHandler(frontend, tasks), _CallContextBuilder()
         made = [
             *create_jsonrpc_routes(handler, PATH, contexts, enable_v0_3_compat=True),
-            *create_jsonrpc_routes(handler, f"{PATH}/", contexts, enable_v0_3_compat=True),
             *create_rest_routes(handler, contexts, enable_v0_3_compat=True, path_prefix=PATH),
         ]
         yield [
@@ -80,11 +86,35 @@ class _A2aEndpoint:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         with ExitStack() as on_leave:
             request = Request({**scope, ON_LEAVE: on_leave}, receive)
-            if request.path_params["agent"] not in client_of(request).agents:
-                await self._frontend.entry(request, request.path_params["agent"])  # raises status 404
+            if (agent := request.path_params["agent"]) not in client_of(request).agents:
+                await self._frontend.entry(request, agent)  # raises status 404
             await request.body()
-            response: ASGIApp = await while_connected(request, self._endpoint(request))
+            response = await idempotent(self._frontend, request, agent, partial(self._respond, request))
             await response(scope, receive, send)
+
+    async def _respond(self, request: Request) -> ASGIApp:
+        """The SDK keeps its event streams alive, but not its JSON responses."""
+        if await _is_streaming(request):
+            return partial(self._stream, request)
+        return SlowResponse(partial(self._run, request))
+
+    async def _stream(self, request: Request, scope: Scope, receive: Receive, send: Send) -> None:
+        await (await while_connected(receive, partial(self._run, request)))(scope, receive, send)
+
+    async def _run(self, request: Request) -> Response:
+        response: Response = await self._endpoint(request)
+        if response.status_code == 500 and (failure := request.scope.get(FAILURE)):  # JSON-RPC always has status 200.
+            response.status_code = failure.status
+            response.headers.update(failure.headers)
+        return response
+
+
+async def _is_streaming(request: Request) -> bool:
+    if request.scope["path"].endswith((":stream", ":subscribe")):
+        return True
+    with suppress(ValueError, AttributeError):
+        return (await request.json()).get("method") in STREAMING_METHODS
+    return False
 
 
 class _CallContextBuilder(DefaultServerCallContextBuilder):
@@ -121,6 +151,10 @@ async def _card(frontend: Frontend, version: str, request: Request) -> Response:
     if frontend.needs_key:
         card.security_schemes["key"].http_auth_security_scheme.scheme = "bearer"
         card.security_requirements.add().schemes["key"].SetInParent()
+    if (oauth := frontend.clients.oauth) is not None:
+        discovery = f"{oauth.issuer.rstrip('/')}/.well-known/openid-configuration"
+        card.security_schemes["oauth"].open_id_connect_security_scheme.open_id_connect_url = discovery
+        card.security_requirements.add().schemes["oauth"].list.extend(oauth.scopes)
     (route,) = create_agent_card_routes(card, cache_control="private, max-age=60")
     return await route.endpoint(request)
 
@@ -131,9 +165,11 @@ def _call(params: Message, context: ServerCallContext) -> Generator[str, None, N
     validate_proto_required_fields(params)
     request: Request = context.state["request"]
     try:
-        yield scope_of(client_of(request).name, request.path_params["agent"])
+        yield scope_of(caller_of(request).owner, request.path_params["agent"])
     except AgentBusError as error:
-        raise errors.InternalError(message=f"{type(error).__name__}: {said(error)}") from None
+        call = caller_of(request).call
+        ending = request.scope[FAILURE] = Ending(error, started=call is not None and call.started)
+        raise ending.a2a_error(**({"taskId": call.id} if call and ending.started else {})) from None
 
 
 def _text_of_message(message: a2a.Message) -> str:
@@ -165,10 +201,28 @@ class _A2aHandler(RequestHandler):
         chat = (await self._frontend.entry(request, agent)).chat
         if chat is None:
             raise errors.UnsupportedOperationError(message=f"the agent {agent!r} does not answer Ask with Part")
-        answer = client_of(request).stream(ask, Part, to=agent, trace=trace_of(request))
+        frontend, caller = self._frontend, caller_of(request)
+        frontend.drain.check_accepting()
+        call = frontend.dispatcher.call(
+            caller, ask, Part, to=agent, behavior=chat, trace=trace_of(request), survives_stop=chat.durable
+        )
         head = a2a.Task(context_id=message.context_id, history=[message])
-        task = await self._tasks.start(scope, head, answer, durable=chat.durable)
-        self._tasks.abandon_with(client_of(request), scope, task)
+        prepaid = min(head.ByteSize(), (await frontend.store.own()).max_value)
+        await frontend.quotas.charge(caller.client, prepaid, KEEP_S)
+
+        def charge_answer(size: int) -> None:
+            frontend.quotas.add(caller.client, size - prepaid, KEEP_S)
+
+        try:
+            task = await self._tasks.start(scope, head, call, durable=chat.durable, on_stored=charge_answer)
+        except AgentBusError:
+            if not head.id:  # Nothing was stored.
+                charge_answer(-ENTRY_BYTES)
+            raise
+        work = self._tasks.abandon_with(caller.client, scope, task)
+        if work is not None and not task.durable:  # The task may run without a connection.
+            frontend.drain.begin_work()
+            work.add_done_callback(lambda _: frontend.drain.end_work())
         return task
 
     async def on_message_send(self, params: a2a.SendMessageRequest, context: ServerCallContext) -> a2a.Task:
@@ -185,22 +239,22 @@ class _A2aHandler(RequestHandler):
     ) -> AsyncGenerator[TaskEvent, None]:
         with _call(params, context) as scope:
             task = await self._start(scope, params, context.state["request"])
-        # The SDK does not close this generator when the client leaves.
-        context.state["request"].scope[ON_LEAVE].callback(self._tasks.abandon, scope, task)
-        async for event in task.events(from_start=True):
-            yield apply_history_length(event, params.configuration) if isinstance(event, a2a.Task) else event
+            # The SDK does not close this generator when the client leaves.
+            context.state["request"].scope[ON_LEAVE].callback(self._tasks.abandon, scope, task)
+            async for event in task.events(from_start=True):
+                yield apply_history_length(event, params.configuration) if isinstance(event, a2a.Task) else event
 
     async def on_subscribe_to_task(
         self, params: a2a.SubscribeToTaskRequest, context: ServerCallContext
     ) -> AsyncGenerator[TaskEvent, None]:
         with _call(params, context) as scope:
             task = await self._tasks.follow(scope, params.id)
-        if task is None:
-            raise errors.UnsupportedOperationError(
-                message="the task has ended, or is not durable and runs in another gateway process. Use GetTask"
-            )
-        async for event in task.events():
-            yield event
+            if task is None:
+                raise errors.UnsupportedOperationError(
+                    message="the task has ended, or is not durable and runs in another gateway process. Use GetTask"
+                )
+            async for event in task.events():
+                yield event
 
     async def on_get_task(self, params: a2a.GetTaskRequest, context: ServerCallContext) -> a2a.Task:
         with _call(params, context) as scope:

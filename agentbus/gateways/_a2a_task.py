@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from copy import copy
+from typing import Any
 from uuid import uuid4
 
 from a2a import types as a2a
 from google.protobuf.json_format import MessageToDict
 
 from ..conversations import Part
-from ..errors import PayloadTooLarge, Refused, TurnCancelled, said
+from ..errors import PayloadTooLarge
+from ..storage import Bucket
+from ._draining import interrupted
+from ._endings import Ending
 
 ARTIFACT = "answer"
 MAX_BYTES = 32 << 20
@@ -34,10 +38,19 @@ TaskEvent = a2a.Task | a2a.TaskStatusUpdateEvent | a2a.TaskArtifactUpdateEvent
 def text_of_part(part: a2a.Part) -> str:
     """Return the text of a part, its data as JSON, or a note in place of a file."""
     if part.HasField("data"):
-        return json.dumps(MessageToDict(part.data), ensure_ascii=False, sort_keys=True)
+        return json.dumps(_with_integers(MessageToDict(part.data)), ensure_ascii=False, sort_keys=True)
     if part.WhichOneof("content") in ("raw", "url"):
         return f"[file: {part.url or part.filename or part.media_type}]"
     return part.text
+
+
+def _with_integers(value: Any) -> Any:
+    """Protobuf stores every JSON number as a float. Above 2**53, a float may differ from the integer that was sent."""
+    if type(value) is dict:
+        return {key: _with_integers(each) for key, each in value.items()}  # pyright: ignore
+    if type(value) is list:
+        return list(map(_with_integers, value))  # pyright: ignore[reportUnknownArgumentType]
+    return int(value) if type(value) is float and value.is_integer() and abs(value) < 2**53 else value
 
 
 def status_of(state: a2a.TaskState, text: str = "", **metadata: str) -> a2a.TaskStatus:
@@ -51,14 +64,10 @@ def status_of(state: a2a.TaskState, text: str = "", **metadata: str) -> a2a.Task
     return status
 
 
-def final_status(error: Exception | None) -> a2a.TaskStatus:
-    """Return the status of a task whose turn ended with this error, or without one."""
-    if error is None:
-        return status_of(a2a.TaskState.TASK_STATE_COMPLETED)
-    if isinstance(error, TurnCancelled):
-        return status_of(a2a.TaskState.TASK_STATE_CANCELED)
-    state = a2a.TaskState.TASK_STATE_REJECTED if isinstance(error, Refused) else a2a.TaskState.TASK_STATE_FAILED
-    return status_of(state, said(error), error=type(error).__name__)
+def final_status(ending: Ending) -> a2a.TaskStatus:
+    if ending.a2a_state in (a2a.TaskState.TASK_STATE_COMPLETED, a2a.TaskState.TASK_STATE_CANCELED):
+        return status_of(ending.a2a_state)
+    return status_of(ending.a2a_state, ending.message, **ending.a2a_metadata)
 
 
 class LiveTask:
@@ -69,14 +78,19 @@ class LiveTask:
         durable: Whether the turn is durable.
         owner: The gateway process that sent the request.
         parts: How many parts of the turn have been added.
+        bucket: The bucket that stores the task.
+        on_stored: Receives the size of the ended task when this process stores it.
     """
 
-    def __init__(self, head: a2a.Task, *, durable: bool, owner: str) -> None:
+    def __init__(self, head: a2a.Task, *, durable: bool, owner: str, bucket: Bucket) -> None:
+        self.bucket = bucket
+        self.on_stored: Callable[[int], None] | None = None
         self.head, self.durable, self.owner = head, durable, owner
         self.parts = 0
         self._first_status = copy(head.status)
         self._updates: list[str | a2a.TaskStatus] = []
         self._size = 0
+        self._detached = False
         self._changed = asyncio.Event()
 
     @property
@@ -131,7 +145,7 @@ class LiveTask:
         yield task
         while position < len(self._updates) or not self.ended:
             if position == len(self._updates):
-                await self._changed.wait()
+                await self._next_change()
             update = self._updates[position]
             position += 1
             if isinstance(update, str):
@@ -146,8 +160,20 @@ class LiveTask:
     async def wait_for(self, states: frozenset[a2a.TaskState]) -> a2a.Task:
         """Return the task as soon as it is in one of these states."""
         while self.head.status.state not in states:
-            await self._changed.wait()
+            await self._next_change()
         return self.snapshot()
+
+    def detach(self) -> None:
+        """Fail the task's readers, because this process stops. The task itself continues."""
+        self._detached = True
+        self._changed.set()
+
+    async def _next_change(self) -> None:
+        count = len(self._updates)
+        if not self._detached:
+            await self._changed.wait()
+        if len(self._updates) == count:
+            raise interrupted(f". The task {self.head.id} continues. Read it with GetTask or SubscribeToTask")
 
     def _publish(self, update: str | a2a.TaskStatus) -> None:
         self._updates.append(update)

@@ -5,14 +5,15 @@ hour beyond its turn, so the whole task is stored when it ends. The process that
 usually does that. If the owner is gone, any process does it: when a client asks for the task, or in a periodic sweep.
 A process that owns tasks renews a key with a short TTL, by which the others know that it is alive.
 
-The keys start with the gateway's name and ``.tasks``, and continue with ``open.CLIENT.AGENT.HASH``,
-``ended.CLIENT.AGENT.HASH`` or ``owners.EPOCH``. A client can therefore reach only its own tasks.
+The keys start with the gateway's name and ``.tasks``, and continue with ``open.CALLER.AGENT.HASH``,
+``ended.CALLER.AGENT.HASH`` or ``owners.EPOCH``. A caller can therefore reach only its own tasks. A task stays in the
+bucket in which it was first stored.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from math import inf
@@ -22,7 +23,6 @@ from a2a import types as a2a
 from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
 
 from ..agents._handler_context import Context
-from ..agents._streamed_replies import Answer
 from ..approvals import question_of
 from ..conversations import Part
 from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, TurnCancelled, said
@@ -31,7 +31,9 @@ from ..storage import Bucket, Delete, Entry, Put
 from ..storage._store_access import get_confirmed
 from ..storage.turns import TurnInterrupted, TurnNotFound
 from ._a2a_task import ENDED, LiveTask, final_status, status_of
+from ._calls import Call
 from ._clients import Client
+from ._endings import Ending
 
 KEEP_S = 86_400
 """Seconds for which an ended task is stored."""
@@ -46,9 +48,9 @@ CLOSE_S = 5.0
 CUT = "\n[cut here: the answer is too long to be stored]"
 
 
-def scope_of(client: str, agent: str) -> str:
-    """Return the part of a key that separates the tasks of one client at one agent from all others."""
-    return f"{client}.{agent}"
+def scope_of(owner: str, agent: str) -> str:
+    """Return the part of a key that separates the tasks of one caller at one agent from all others."""
+    return f"{owner}.{agent}"
 
 
 def _key_of(scope: str, task_id: str) -> str:
@@ -56,7 +58,7 @@ def _key_of(scope: str, task_id: str) -> str:
 
 
 def _lost() -> HandlerFailed:
-    return HandlerFailed("the gateway stopped during this task, and no result is stored. Send the message again")
+    return HandlerFailed("the gateway stopped during this task, and no result is stored")
 
 
 class TaskManager:
@@ -64,12 +66,11 @@ class TaskManager:
 
     Args:
         ctx: The gateway's own context.
-        open_bucket: Opens the bucket for the tasks.
+        buckets: Returns the buckets that hold tasks. New tasks are stored in the first.
     """
 
-    def __init__(self, ctx: Context, open_bucket: Callable[[], Awaitable[Bucket]]) -> None:
-        self._ctx, self._open_bucket = ctx, open_bucket
-        self._opened: Bucket | None = None
+    def __init__(self, ctx: Context, buckets: Callable[[], Awaitable[Sequence[Bucket]]]) -> None:
+        self._ctx, self._buckets = ctx, buckets
         self._prefix, self._me = f"{ctx.me}.tasks", str(ctx.epoch)
         self._live: dict[str, tuple[LiveTask, asyncio.Task[None]]] = {}
         self._renewed_at = -inf
@@ -85,13 +86,20 @@ class TaskManager:
             work.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)
 
+    def detach_readers(self) -> None:
+        """End the open requests for durable tasks, which other gateway processes can follow."""
+        for task, _ in self._live.values():
+            if task.durable:
+                task.detach()
+
     # -- for clients ---------------------------------------------------------------------------------------------------
 
-    async def start(self, scope: str, head: a2a.Task, answer: Answer[Part], *, durable: bool) -> LiveTask:
+    async def start(self, scope: str, head: a2a.Task, answer: Call[Part], *, durable: bool, on_stored: Callable[[int], None] | None = None) -> LiveTask:
         """Send the request of `answer`, and return its task once the task is stored. `head` gets the turn's id."""
         await self._renew()
         head.status.CopyFrom(status_of(a2a.TaskState.TASK_STATE_WORKING))
-        task = LiveTask(head, durable=durable, owner=self._me)
+        task = LiveTask(head, durable=durable, owner=self._me, bucket=(await self._buckets())[0])
+        task.on_stored = on_stored
         stored: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
         work = self._spawn(self._run(scope, task, answer, stored), "run")
         try:
@@ -110,17 +118,19 @@ class TaskManager:
         if found is not None and not task.durable and not found[1].cancelling():
             found[1].cancel()
 
-    def abandon_with(self, client: Client, scope: str, task: LiveTask) -> None:
-        """Abandon a task when its client loses a right, even if the client is not connected."""
+    def abandon_with(self, client: Client, scope: str, task: LiveTask) -> asyncio.Task[None] | None:
+        """Abandon a task when its client loses a right, even if the client is not connected. Return the task's work."""
         if found := self._live.get(_key_of(scope, task.head.id)):
             client.abort_until_done(found[1], lambda: self.abandon(scope, task))
+        return found and found[1]
 
     async def get(self, scope: str, task_id: str) -> a2a.Task:
         found = await self._load(_key_of(scope, task_id))
         return found.snapshot() if isinstance(found, LiveTask) else found
 
     async def get_all(self, scope: str) -> list[a2a.Task]:
-        entries = await (await self._bucket()).entries(f"{self._prefix}.*.{scope}.*")
+        pattern = f"{self._prefix}.*.{scope}.*"
+        entries = [entry for bucket in await self._buckets() for entry in await bucket.entries(pattern)]
         tasks = {task.id: task for task in (a2a.Task.FromString(entry.value) for entry in entries)}
         current = await asyncio.gather(
             *(self.get(scope, task.id) for task in tasks.values() if task.status.state not in ENDED)
@@ -168,13 +178,13 @@ class TaskManager:
     # -- following turns -----------------------------------------------------------------------------------------------
 
     async def _run(
-        self, scope: str, task: LiveTask, answer: Answer[Part], stored: asyncio.Future[AgentBusError | None]
+        self, scope: str, task: LiveTask, answer: Call[Part], stored: asyncio.Future[AgentBusError | None]
     ) -> None:
         def noted(_: object, approval: str, in_part: bool) -> None:
             if not in_part and not task.parts and not task.ended:  # The request itself needs the approval.
                 task.set_approval(approval, question_of(approval))
 
-        async def read() -> Exception | None:
+        async def read() -> AgentBusError | None:
             async with answer:
                 task.head.id = task.head.history[0].task_id = answer.id
                 key = _key_of(scope, answer.id)
@@ -200,16 +210,16 @@ class TaskManager:
                 raise
             error = _lost() if self._closing else TurnCancelled()
         if task.head.id:  # Otherwise nothing was sent.
-            await self._end(_key_of(scope, task.head.id), task, error)
+            await self._end(_key_of(scope, task.head.id), task, answer.ending(error))
 
     async def _adopt(self, key: str, task: LiveTask) -> None:
         try:
             error = await self._read_journal(task)
         except PayloadTooLarge as raised:
             error = raised
-        await self._end(key, task, error)
+        await self._end(key, task, Ending(error, started=True))
 
-    async def _read_journal(self, task: LiveTask) -> Exception | None:
+    async def _read_journal(self, task: LiveTask) -> AgentBusError | None:
         """Add the remaining parts of a durable turn, through outages of the broker. Return the turn's error."""
         while True:
             with suppress(AgentBusError):  # The state of the turn shows whether the error was its own.
@@ -227,63 +237,61 @@ class TaskManager:
                 return error
             await asyncio.sleep(RETRY_S)
 
-    async def _catch_up(self, task: LiveTask) -> tuple[bool, Exception | None]:
+    async def _catch_up(self, task: LiveTask) -> tuple[bool, AgentBusError | None]:
         """Add the parts that are in the journal. Return whether the turn has ended, and its error."""
         if task.durable:
             with suppress(TurnNotFound):
                 state = await self._ctx.turn_state(task.head.id, Part)
                 for part in state.parts[task.parts :]:
                     task.add(part)
+                assert state.error is None or isinstance(state.error, AgentBusError)
                 return state.status not in ("waiting", "running"), state.error
-        owned = task.owner != self._me and await self._is_alive(task.owner)
+        owned = task.owner != self._me and await self._is_alive(task)
         return not owned, _lost()
 
     # -- storage -------------------------------------------------------------------------------------------------------
-
-    async def _bucket(self) -> Bucket:
-        if self._opened is None:
-            self._opened = await self._open_bucket()
-        return self._opened
 
     async def _load(self, key: str) -> LiveTask | a2a.Task:
         """Return an open task with its current parts, or an ended task."""
         if key in self._live:
             return self._live[key][0]
-        bucket = await self._bucket()
-        if entry := await bucket.get(f"{self._prefix}.ended.{key}"):  # The end of a task never changes.
-            return a2a.Task.FromString(entry.value)
-        if entry := await self._find(f"open.{key}"):
-            task = _decode_open(entry.value)
-            ended, error = await self._catch_up(task)
-            if not ended:
-                return task
-            await self._store_ended(key, task, final_status(error))
-        if entry := await self._find(f"ended.{key}"):
-            return a2a.Task.FromString(entry.value)
+        for bucket in await self._buckets():
+            if entry := await bucket.get(f"{self._prefix}.ended.{key}"):  # The end of a task never changes.
+                return a2a.Task.FromString(entry.value)
+            if entry := await self._find(bucket, f"open.{key}"):
+                task = _decode_open(entry.value, bucket)
+                ended, error = await self._catch_up(task)
+                if not ended:
+                    return task
+                await self._store_ended(key, task, final_status(Ending(error, started=True)))
+            if entry := await self._find(bucket, f"ended.{key}"):
+                return a2a.Task.FromString(entry.value)
         raise TaskNotFoundError
 
-    async def _find(self, key: str) -> Entry | None:
+    async def _find(self, bucket: Bucket, key: str) -> Entry | None:
         """Read one of this gateway's keys. Only a confirmed read proves that a key is absent."""
-        bucket, key = await self._bucket(), f"{self._prefix}.{key}"
+        key = f"{self._prefix}.{key}"
         return await bucket.get(key) or await get_confirmed(bucket, key)
 
     async def _store_open(self, key: str, task: LiveTask) -> None:
-        record, bucket = task.snapshot(), await self._bucket()
+        record, bucket = task.snapshot(), task.bucket
         record.metadata.update({"durable": task.durable, "owner": task.owner})
         await bucket.put(f"{self._prefix}.open.{key}", _encode(record, bucket.max_value), ttl_s=OPEN_S)
 
     async def _store_ended(self, key: str, task: LiveTask, status: a2a.TaskStatus) -> None:
-        record, bucket = task.snapshot(), await self._bucket()
+        record, bucket = task.snapshot(), task.bucket
         record.status.CopyFrom(status)
         ended = Put(f"{self._prefix}.ended.{key}", _encode(record, bucket.max_value), expected=0, ttl_s=KEEP_S)
+        if task.on_stored is not None:
+            task.on_stored(len(ended.value))
         with suppress(Conflict):  # Another process was first.
             await bucket.commit([ended, Delete(f"{self._prefix}.open.{key}", ttl_s=OWNER_S)])
 
-    async def _end(self, key: str, task: LiveTask, error: Exception | None) -> None:
+    async def _end(self, key: str, task: LiveTask, ending: Ending) -> None:
         """Store the end of a task, and only then notify its readers. A cancellation does not interrupt this."""
 
         async def store() -> None:
-            status = final_status(error)
+            status = final_status(ending)
             try:
                 await self._store_ended(key, task, status)
             except AgentBusError as failure:
@@ -298,12 +306,13 @@ class TaskManager:
                 if not (await asyncio.wait([storing], timeout=CLOSE_S if self._closing else None))[0]:
                     storing.cancel()
 
-    async def _is_alive(self, owner: str) -> bool:
-        return await self._find(f"owners.{owner}") is not None
+    async def _is_alive(self, task: LiveTask) -> bool:
+        """Whether the process that owns a task is alive."""
+        return await self._find(task.bucket, f"owners.{task.owner}") is not None
 
     async def _renew(self) -> None:
         if self._ctx.now() - self._renewed_at >= RENEW_S:
-            await (await self._bucket()).put(f"{self._prefix}.owners.{self._me}", b"alive", ttl_s=OWNER_S)
+            await (await self._buckets())[0].put(f"{self._prefix}.owners.{self._me}", b"alive", ttl_s=OWNER_S)
             self._renewed_at = self._ctx.now()
 
     async def _renew_if_busy(self) -> None:
@@ -312,11 +321,12 @@ class TaskManager:
 
     async def _sweep(self) -> None:
         """Store the end of each task that no process follows, before its journal is removed."""
-        for entry in await (await self._bucket()).entries(f"{self._prefix}.open.>"):
-            owner = _decode_open(entry.value).owner
-            if owner == self._me or not await self._is_alive(owner):
-                with suppress(AgentBusError, TaskNotFoundError):
-                    await self._load(entry.key.removeprefix(f"{self._prefix}.open."))
+        for bucket in await self._buckets():
+            for entry in await bucket.entries(f"{self._prefix}.open.>"):
+                task = _decode_open(entry.value, bucket)
+                if task.owner == self._me or not await self._is_alive(task):
+                    with suppress(AgentBusError, TaskNotFoundError):
+                        await self._load(entry.key.removeprefix(f"{self._prefix}.open."))
 
     async def _repeat(self, work: Callable[[], Awaitable[None]], period_s: float) -> None:
         while True:
@@ -331,11 +341,11 @@ class TaskManager:
         return spawned
 
 
-def _decode_open(value: bytes) -> LiveTask:
+def _decode_open(value: bytes, bucket: Bucket) -> LiveTask:
     head = a2a.Task.FromString(value)
     durable, owner = head.metadata.fields["durable"].bool_value, head.metadata.fields["owner"].string_value
     head.ClearField("metadata")
-    return LiveTask(head, durable=durable, owner=owner)
+    return LiveTask(head, durable=durable, owner=owner, bucket=bucket)
 
 
 def _encode(task: a2a.Task, max_bytes: int) -> bytes:

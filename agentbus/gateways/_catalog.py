@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING
 
 from ..agents._handler_context import Context
 from ..conversations import Ask, Part
-from ..conversations._chat_types import ToolDefinition
-from ..conversations.tools._codec import FindTools, FoundTools, decode
+from ..conversations.tools._codec import FindTools, FoundTools, ToolOffer, decode
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ class CatalogEntry:
     """An agent's description and its tools."""
 
     description: AgentDescription
-    tools: tuple[ToolDefinition, ...]
+    tools: tuple[ToolOffer, ...]
 
     @property
     def chat(self) -> BehaviorDescription | None:

@@ -1,28 +1,24 @@
-"""The clients of a running gateway. Every protocol reaches agents through a `Client`, which applies its rules."""
+"""The clients of a running gateway. A client is one entry of the clients file, with its limits."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from hashlib import sha256
 from pathlib import Path
-from typing import Any, TypeVar
-
-from google.protobuf.message import Message
+from typing import Any
 
 from ..agents._handler_context import Context
-from ..agents._streamed_replies import Answer
-from ..conversations import Ask, declare
-from ..conversations.sessions._open_and_list import LONGEST
-from ..errors import AgentBusError, ConfigurationError, Refused
+from ..conversations import declare
+from ..errors import AgentBusError, ConfigurationError
 from ..limits import Bucket
 from ..security import KeyPair
-from ._clients_file import ClientSettings, hash_of, mentions, parse_clients, read_text
+from ._clients_file import ClientSettings, hash_of, parse_clients, read_text
 from ._name_conflicts import check_unused
-
-R = TypeVar("R", bound=Message)
+from ._oauth import OAuthSettings, TokenVerifier, User, has_claims
 
 POLL_S = 1.0
+QUOTA_MIB, ONLY_QUOTA_MIB = 64.0, 192.0
+"""The default quota of a client, and of a gateway without a clients file. Each bucket has 256 MiB."""
 
 
 class Client:
@@ -34,14 +30,16 @@ class Client:
         agents: The served agents that the client may use.
         budget: The name of the budget that pays for the client's requests, or an empty string.
         tokens: The token bucket of the client's rate, if it has one.
+        quota: The bytes of storage that the client may cause.
         aborts: A function for each open request and each task that is not durable, which ends that work.
     """
 
-    def __init__(self, settings: ClientSettings, ctx: Context, served: Sequence[str]) -> None:
+    def __init__(self, settings: ClientSettings, ctx: Context, served: Sequence[str], quota_mib: float = QUOTA_MIB) -> None:
         self.settings, self.name, self.ctx = settings, settings.name, ctx
         self.agents = tuple(agent for agent in served if settings.agents is None or agent in settings.agents)
         self.budget = settings.budget.name if settings.budget else ""
         self.tokens = Bucket(settings.rate, ctx.now()) if settings.rate else None
+        self.quota = int((settings.quota_mib or quota_mib) * 2**20)
         self.aborts: set[Callable[[], None]] = set()
 
     def abort(self) -> None:
@@ -54,38 +52,41 @@ class Client:
         self.aborts.add(abort)
         work.add_done_callback(lambda _: self.aborts.discard(abort))
 
-    def session(self, name: str) -> str:
-        """Return the name under which agents store this client's session. An unnamed session stays unnamed."""
-        if len(self.name) + len(name) >= LONGEST:
-            name = sha256(name.encode()).hexdigest()
-        return f"{self.name}/{name}" if name else ""
-
-    def stream(self, message: Message, reply: type[R], *, to: str, trace: str = "") -> Answer[R]:
-        """Send a request in the client's name, at the cost of its budget. An `Ask` gets the name from `session`."""
-        if message.DESCRIPTOR.full_name == Ask.DESCRIPTOR.full_name:
-            ask: Any = type(message).FromString(message.SerializeToString())
-            if any(attachment.cid for attachment in getattr(ask, "attachments", ())):
-                raise Refused("a client of a gateway may not refer to stored content. Send the attachment as data")
-            ask.session = self.session(ask.session)
-            message = ask
-        ctx = self.ctx.with_trace(trace) if trace else self.ctx
-        return ctx.stream(message, reply, to=to, budget=self.budget)
-
 
 class ClientRegistry:
-    """Finds the client of a key, and follows the changes of the clients file.
+    """Finds the client of a key or a token, and follows the changes of the clients file.
 
-    Without a file, every request belongs to one client that has the gateway's own name.
+    Attributes:
+        anonymous: A client that has the gateway's own name. Without a file, every request belongs to this client.
     """
 
-    def __init__(self, ctx: Context, served: Sequence[str], path: Path | None) -> None:
+    def __init__(self, ctx: Context, served: Sequence[str], path: Path | None, quota_mib: float | None = None) -> None:
         self._ctx, self._served, self._path = ctx, served, path
-        self._anyone = None if path else Client(ClientSettings(name=ctx.me), ctx, served)
-        self._by_hash: dict[str, Client] = {}
+        self._quota_mib = quota_mib or (QUOTA_MIB if path else ONLY_QUOTA_MIB)
+        self.anonymous = Client(ClientSettings(name=ctx.me), ctx, served, self._quota_mib)
+        self._by_credential: dict[str, Client] = {}
+        self._with_claims: list[ClientSettings] = []
+        self._verifier: TokenVerifier | None = None
         self._applied: str | None = None
 
+    @property
+    def oauth(self) -> OAuthSettings | None:
+        return self._verifier and self._verifier.settings
+
     def find(self, key: str) -> Client | None:
-        return self._anyone or self._by_hash.get(hash_of(key))
+        return self._by_credential.get(hash_of(key)) if self._path else self.anonymous
+
+    async def find_user(self, token: str) -> tuple[Client | None, User]:
+        """Return the first client whose claims a token has. Raises as `TokenVerifier.verify` does."""
+        verifier = self._verifier
+        assert verifier is not None
+        claims = await verifier.verify(token)
+        matches = (
+            self._by_credential.get(each.credential)
+            for each in self._with_claims
+            if each.oauth == verifier.settings and has_claims(claims, each.claims or {})
+        )
+        return next(matches, None), User(claims["iss"], claims["sub"])
 
     async def load(self) -> None:
         """Read the file for the first time. Any mistake in it raises an error."""
@@ -112,18 +113,21 @@ class ClientRegistry:
                 problems += await self._apply(parse_clients(text, self._path))
             except ConfigurationError as error:
                 problems.append(error)
-                self._keep_only({digest for digest in self._by_hash if mentions(text, digest)})
+                self._keep_only({key for key, each in self._by_credential.items() if each.settings.is_mentioned(text)})
             for problem in problems if text != self._applied else ():
                 self._ctx.log.error("a change of the clients file was not fully applied", error=str(problem))
             self._applied, retry = text, bool(problems)
 
     async def _apply(self, clients: Sequence[ClientSettings]) -> list[AgentBusError]:
         """Replace the clients, and return the errors of those that could not be admitted."""
-        self._keep_only({settings.key_sha256 for settings in clients})
+        self._keep_only({settings.credential for settings in clients})
+        self._with_claims = [settings for settings in clients if settings.claims]
+        if (oauth := self._with_claims[0].oauth if self._with_claims else None) != self.oauth:
+            self._verifier = oauth and TokenVerifier(self._ctx, oauth)
         return [error for error in await asyncio.gather(*map(self._admit, clients)) if error is not None]
 
     async def _admit(self, settings: ClientSettings) -> AgentBusError | None:
-        old = self._by_hash.get(settings.key_sha256)
+        old = self._by_credential.get(settings.credential)
         if old is not None and repr(old.settings) == repr(settings) and _terms(old.settings) == _terms(settings):
             return None
         try:
@@ -131,22 +135,22 @@ class ClientRegistry:
                 await check_unused(self._ctx, settings.name, self._served)
             if settings.approver_key is not None:
                 KeyPair.load(settings.approver_key)
-            client = Client(settings, self._ctx.speaking_as(settings.name), self._served)
+            client = Client(settings, self._ctx.speaking_as(settings.name), self._served, self._quota_mib)
             if settings.budget is not None:
                 await declare(client.ctx, settings.budget)
         except AgentBusError as error:
-            self._keep_only(self._by_hash.keys() - {settings.key_sha256})
+            self._keep_only(self._by_credential.keys() - {settings.credential})
             return error
         if old is not None and old.name == client.name and set(old.agents) <= set(client.agents):
             client.aborts = old.aborts
         elif old is not None:
             old.abort()
-        self._by_hash[settings.key_sha256] = client
+        self._by_credential[settings.credential] = client
         return None
 
-    def _keep_only(self, hashes: set[str]) -> None:
-        for digest in self._by_hash.keys() - hashes:
-            self._by_hash.pop(digest).abort()
+    def _keep_only(self, credentials: set[str]) -> None:
+        for credential in self._by_credential.keys() - credentials:
+            self._by_credential.pop(credential).abort()
 
 
 def _terms(settings: ClientSettings) -> object:

@@ -7,11 +7,11 @@ import os
 import re
 import secrets
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -20,6 +20,7 @@ from .._subjects import check_name
 from ..conversations import Budget
 from ..errors import ConfigurationError
 from ..limits import Rate
+from ._oauth import OAuthSettings, is_secure_url
 
 LONGEST_NAME = 64
 HEADER = """\
@@ -27,13 +28,17 @@ HEADER = """\
 #   agents = ["assistant"]             the agents that it may use (default: all that the gateway serves)
 #   rate = { per_s = 5, burst = 20 }   its HTTP requests (default: no limit)
 #   budget = { cents = 500 }           or tokens, or calls: what its model calls may cost (default: no limit)
+#   quota_mib = 64                     the storage for its tasks, sessions and images, in MiB
 #   approver_key = "anna.key"          lets it approve its own calls in an MCP client
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientSettings:
-    """One client of the file. If `agents` is None, the client may use all agents that the gateway serves."""
+    """One client of the file. It has either a key, or the `claims` that its users' tokens from `oauth` must have.
+
+    If `agents` is None, the client may use all agents that the gateway serves.
+    """
 
     name: str
     key_sha256: str = ""
@@ -41,6 +46,22 @@ class ClientSettings:
     rate: Rate | None = None
     budget: Budget | None = None
     approver_key: Path | None = None
+    quota_mib: float | None = None
+    claims: Mapping[str, str | bool] | None = None
+    oauth: OAuthSettings | None = None
+
+    @property
+    def credential(self) -> str:
+        """What admits the client. Open requests end when it changes."""
+        return self.key_sha256 or repr((self.oauth, sorted((self.claims or {}).items())))
+
+    def is_mentioned(self, text: str) -> bool:
+        """Whether a file that cannot be parsed still has this client's credential outside of comments."""
+        text = re.sub("#.*", "", text)
+        if self.oauth is None or self.claims is None:
+            return self.key_sha256 in text
+        values = [self.oauth.issuer, *(value for value in self.claims.values() if isinstance(value, str))]
+        return f"[clients.{self.name}]" in text and all(f'"{value}"' in text for value in values)
 
 
 class _Table(BaseModel):
@@ -61,14 +82,23 @@ class _BudgetTable(_Table):
 
 
 class _ClientTable(_Table):
-    key_sha256: str = Field(pattern="^[0-9a-f]{64}$")
+    key_sha256: str = Field("", pattern="^[0-9a-f]{64}$")
+    claims: dict[str, str | bool] | None = Field(None, min_length=1)
+    quota_mib: float | None = Field(None, gt=0, allow_inf_nan=False)
     agents: list[str] | None = None
     rate: _RateTable | None = None
     budget: _BudgetTable | None = None
     approver_key: str = ""
 
 
+class _OAuthTable(_Table):
+    issuer: str
+    audience: str | list[str] = Field(min_length=1)
+    scopes: list[Annotated[str, Field(pattern=r"^[!#-\[\]-~]+$")]] = []
+
+
 class _ClientsDocument(_Table):
+    oauth: _OAuthTable | None = None
     clients: dict[str, _ClientTable] = {}
 
 
@@ -96,19 +126,15 @@ def read_text(path: Path) -> str:
 def parse_clients(text: str, path: Path) -> list[ClientSettings]:
     """Raises `ConfigurationError`, which names the file and the wrong setting."""
     try:
-        tables = _ClientsDocument.model_validate(tomllib.loads(text)).clients
-        clients = [_settings(name, table, path) for name, table in tables.items()]
+        document = _ClientsDocument.model_validate(tomllib.loads(text))
+        oauth = document.oauth and _oauth_settings(document.oauth)
+        clients = [_settings(name, table, path, oauth) for name, table in document.clients.items()]
     except (ValueError, RecursionError, ConfigurationError) as error:
         problem = first_problem(error) if isinstance(error, ValidationError) else error
         raise ConfigurationError(f"the clients file {path} is not valid: {problem}. Correct the file") from None
-    if len({client.key_sha256 for client in clients}) < len(clients):
-        raise ConfigurationError(f"two clients in {path} have the same key. Give each client its own key")
+    if len({client.credential for client in clients}) < len(clients):
+        raise ConfigurationError(f"two clients in {path} have the same key or claims. Give each client its own")
     return clients
-
-
-def mentions(text: str, key_sha256: str) -> bool:
-    """Whether a file that cannot be parsed still has this hash outside of comments."""
-    return key_sha256 in re.sub("#.*", "", text)
 
 
 def add_client(path: Path, name: str, agents: Sequence[str]) -> str:
@@ -136,11 +162,29 @@ def _checked_name(name: str) -> str:
     return name
 
 
-def _settings(name: str, table: _ClientTable, path: Path) -> ClientSettings:
+def _oauth_settings(table: _OAuthTable) -> OAuthSettings:
+    if not is_secure_url(table.issuer):
+        raise ConfigurationError("oauth.issuer must be an HTTPS address, or an HTTP address on loopback")
+    audience = [table.audience] if isinstance(table.audience, str) else table.audience
+    return OAuthSettings(table.issuer, tuple(audience), tuple(table.scopes))
+
+
+def _settings(name: str, table: _ClientTable, path: Path, oauth: OAuthSettings | None) -> ClientSettings:
+    if bool(table.key_sha256) == bool(table.claims):
+        raise ConfigurationError(f"clients.{name} needs either key_sha256 or claims")
+    if table.claims and oauth is None:
+        raise ConfigurationError(f"clients.{name} has claims, which need a table [oauth] with an issuer and an audience")
+    if table.claims and table.approver_key and "sub" not in table.claims:
+        raise ConfigurationError(
+            f"several users can share clients.{name}, so it cannot have an approver_key. Add `sub` to its claims"
+        )
     terms: dict[str, Any] | None = table.budget.model_dump() if table.budget else None
     return ClientSettings(
         name=_checked_name(name),
         key_sha256=table.key_sha256,
+        claims=table.claims,
+        oauth=oauth if table.claims else None,
+        quota_mib=table.quota_mib,
         agents=table.agents,
         rate=Rate(per_s=table.rate.per_s, burst=table.rate.burst) if table.rate else None,
         budget=Budget(terms.pop("name") or name, **terms) if terms else None,

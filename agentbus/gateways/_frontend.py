@@ -2,7 +2,7 @@
 
 Such a module has an async context manager that takes a `Frontend` and yields routes. The routes see only requests
 that have a valid key, are within the client's rate, and have passed the checks of `agentbus._web`. An `AgentBusError`
-or an `HTTPException` from a route becomes a JSON error with its status.
+or an `HTTPException` that a route raises becomes a JSON error, which reports that the request was not started.
 """
 
 from __future__ import annotations
@@ -12,41 +12,52 @@ from dataclasses import dataclass
 from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
 
+from .._web import PUBLIC_URL
 from ..agents._handler_context import Context
-from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
-from ..messaging._site_placement import site_of
-from ..storage import Bucket
+from ._calls import Caller, Dispatcher
 from ._catalog import Catalog, CatalogEntry
-from ._clients import Client
+from ._clients import Client, ClientRegistry
+from ._draining import Drain
+from ._quota import Quotas
+from ._store import GatewayStore
+
+
+def caller_of(request: HTTPConnection) -> Caller:
+    return request.scope["user"]
 
 
 def client_of(request: HTTPConnection) -> Client:
-    return request.scope["user"]
+    return caller_of(request).client
 
 
 def trace_of(request: HTTPConnection) -> str:
     return request.headers.get("traceparent", "")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Frontend:
     """The shared parts of one running gateway.
 
     Attributes:
         ctx: The gateway's own context.
         catalog: What the served agents offer.
-        public_url: The address that clients use, or an empty string if they connect directly.
+        chat_header: The name of the header that names a chat.
         needs_key: Whether the gateway has a clients file.
     """
 
     ctx: Context
     catalog: Catalog
-    public_url: str
+    clients: ClientRegistry
+    store: GatewayStore
+    quotas: Quotas
+    drain: Drain
+    dispatcher: Dispatcher
+    chat_header: str
     needs_key: bool
 
     def base_url(self, request: HTTPConnection) -> str:
         """The gateway's address for this client, without a final slash."""
-        return self.public_url or f"{request.scope['scheme']}://{request.headers['host']}"
+        return request.scope[PUBLIC_URL] or f"{request.scope['scheme']}://{request.headers['host']}"
 
     async def entry(self, request: HTTPConnection, agent: str) -> CatalogEntry:
         """Describe an agent. An agent that the client may not use has status 404, like one that does not exist."""
@@ -54,9 +65,3 @@ class Frontend:
         if agent not in allowed:
             raise HTTPException(404, f"there is no agent {agent[:100]!r}. You may use: {', '.join(allowed) or 'none'}")
         return await self.catalog.get(agent)
-
-    async def bucket(self) -> Bucket:
-        """Open the bucket in which the gateway may write keys that start with its name. Keep the result."""
-        return await Bucket.open(
-            self.ctx.transport, BUCKET, realm=self.ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(self.ctx.transport)
-        )

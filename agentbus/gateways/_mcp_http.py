@@ -30,15 +30,17 @@ from pydantic import ValidationError
 from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
 from starlette.routing import BaseRoute, Route
-from starlette.types import Message, Receive, Scope, Send
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .._web import replay_body
-from ._clients import Client
-from ._frontend import Frontend, client_of
+from ._calls import Caller
+from ._frontend import Frontend, caller_of
+from ._idempotency import HEADER, idempotent
+from ._mcp_names import ToolNames
 from ._mcp_server import McpHandlers
 from ._responses import STREAM_HEADERS, WAITING, Keepalive, until_disconnected
 
-_http_client: ContextVar[Client] = ContextVar("the client of the HTTP request")
+_http_caller: ContextVar[Caller] = ContextVar("the caller of the HTTP request")
 
 
 class _CallStream:
@@ -75,15 +77,32 @@ class _CallStream:
 
 
 class _McpEndpoint:
-    """An ASGI application. The SDK's tasks inherit the client from the task of the HTTP request."""
+    """An ASGI application. The SDK's tasks inherit the caller from the task of the HTTP request."""
 
-    def __init__(self, server: Server[Any], sessions: StreamableHTTPSessionManager) -> None:
-        self._server, self._sessions = server, sessions
+    def __init__(self, frontend: Frontend, handlers: McpHandlers, sessions: StreamableHTTPSessionManager) -> None:
+        self._frontend, self._handlers, self._sessions = frontend, handlers, sessions
+        self._server: Server[Any] = handlers.server
         self._cancels: dict[tuple[str, str, object], Callable[[], None]] = {}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
-        _http_client.set(client_of(request))
+        _http_caller.set(caller_of(request))
+        app: ASGIApp = self._serve
+        if HEADER in request.headers:
+            receive = replay_body(body := await request.body(), receive)
+            match _parse(body):
+                case types.JSONRPCRequest(method="tools/call", params={"name": str(name)}):
+                    if tool := await self._handlers.find(name):
+                        app = await idempotent(self._frontend, request, tool.agent, self._respond)
+                case _:
+                    pass
+        await app(scope, receive, send)
+
+    async def _respond(self) -> ASGIApp:
+        return self._serve
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope, receive)
         version = request.headers.get(MCP_PROTOCOL_VERSION_HEADER, types.DEFAULT_NEGOTIATED_VERSION)
         if version in HANDSHAKE_PROTOCOL_VERSIONS and _has_valid_headers(request):
             body = await request.body()
@@ -108,7 +127,7 @@ class _McpEndpoint:
 
     async def _call(self, request: Request, call: types.JSONRPCRequest, version: str, send: Send) -> None:
         stream, key = _CallStream(request, call, send), _key(request, call.id)
-        await send({"type": "http.response.start", "status": 200, "headers": STREAM_HEADERS})
+        await send({"type": "http.response.start", "status": 200, "headers": list(STREAM_HEADERS)})
         async with until_disconnected(request.receive) as self._cancels[key]:
             try:
                 with Keepalive(lambda: stream.write(WAITING)):
@@ -140,7 +159,7 @@ def _parse(body: bytes) -> types.JSONRPCMessage | None:
 
 
 def _key(request: Request, request_id: object) -> tuple[str, str, object]:
-    return client_of(request).name, request.headers.get(MCP_SESSION_ID_HEADER, ""), request_id
+    return caller_of(request).owner, request.headers.get(MCP_SESSION_ID_HEADER, ""), request_id
 
 
 def _with_session_id(send: Send) -> Send:
@@ -157,13 +176,14 @@ def _with_session_id(send: Send) -> Send:
 @asynccontextmanager
 async def mcp_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
     """Without security settings, the SDK leaves ``Host`` and ``Origin`` to our own check."""
-    handlers = McpHandlers(frontend.catalog, _http_client.get)
+    names = ToolNames(frontend.ctx, frontend.store)
+    handlers = McpHandlers(frontend.catalog, names, frontend.dispatcher, _http_caller.get)
     sessions = StreamableHTTPSessionManager(handlers.server, stateless=True)
-    endpoint = _McpEndpoint(handlers.server, sessions)
+    endpoint = _McpEndpoint(frontend, handlers, sessions)
     failure: Exception | None = None
     async with sessions.run():
         try:
-            yield [Route("/mcp", endpoint), Route("/mcp/", endpoint)]
+            yield [Route("/mcp", endpoint)]
         except Exception as error:  # The SDK's task group would wrap the error in an `ExceptionGroup`.
             failure = error
         finally:

@@ -1,18 +1,33 @@
-"""Gives the tools of several agents names that are unique, and that the providers of models accept."""
+"""Gives the tools of several agents names that are unique, stable, and accepted by the providers of models.
+
+An MCP client keeps its list of tools, so a name must never come to mean another agent's tool. The gateway's bucket
+therefore records the first owner of each name, for all processes and for ever. A tool gets the first of these names
+that is free: its own name, ``AGENT_NAME``, and ``AGENT_NAME_HASH``. The last name needs no record, so it also serves
+while the storage is unavailable.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
 
-from mcp_types import Tool
+from mcp_types import Tool, ToolAnnotations
+from pydantic import ValidationError
 
+from ..agents._handler_context import Context
+from ..conversations.tools._codec import ToolOffer
+from ..errors import AgentBusError, Conflict, said
 from ._catalog import CatalogEntry
+from ._store import GatewayStore
 
 LONGEST = 64
+STORAGE_S = 5.0
+RETRY_S = 10.0
 ASK_SCHEMA: dict[str, Any] = {
     "type": "object",
     "properties": {
@@ -22,33 +37,118 @@ ASK_SCHEMA: dict[str, Any] = {
     "required": ["text"],
 }
 
+ToolId = tuple[str, str]
+"""The agent, and the tool's name at the agent. That name is empty for the tool that sends an `Ask`."""
+
 
 @dataclass(frozen=True, slots=True)
 class ServedTool:
-    """A tool as MCP lists it. `name` is its name at the agent, or empty for the tool that sends an `Ask`."""
+    """A tool as MCP lists it. `offer` is None for the tool that sends an `Ask`."""
 
     agent: str
-    name: str
+    offer: ToolOffer | None
     listed: Tool
 
 
-def served_tools(entries: Mapping[str, CatalogEntry]) -> dict[str, ServedTool]:
-    """Name all tools. A name that several agents use becomes ``AGENT_NAME`` for each of them."""
-    tools: dict[str, ServedTool] = {}
+class ToolNames:
+    """The owners of the names, as far as this process knows them."""
 
-    def add(wanted: str, agent: str, name: str, description: str, schema: Mapping[str, Any]) -> None:
-        if wanted in tools or len(wanted) > LONGEST:
-            wanted = f"{wanted[: LONGEST - 9]}_{sha256(f'{agent}.{name}'.encode()).hexdigest()[:8]}"
-        listed = Tool(name=wanted, description=description, input_schema={**schema, "type": "object"})
-        tools[wanted] = ServedTool(agent, name, listed)
+    def __init__(self, ctx: Context, store: GatewayStore) -> None:
+        self._ctx, self._store = ctx, store
+        self._owners: dict[str, ToolId] = {}
+        self._names: dict[ToolId, str] = {}
+        self._claiming = asyncio.Lock()
+        self._retry_at = 0.0
 
-    for agent, entry in entries.items():
-        if entry.chat:
-            about = (f"Asks the agent {agent}.", entry.description.doc, entry.chat.doc)
-            add(f"ask_{agent}", agent, "", "\n\n".join(filter(None, about)), ASK_SCHEMA)
-    uses = Counter([*tools, *(tool.name for entry in entries.values() for tool in entry.tools)])
-    for agent, entry in entries.items():
-        for tool in entry.tools:
-            wanted = tool.name if uses[tool.name] == 1 else f"{agent}_{tool.name}"
-            add(wanted, agent, tool.name, tool.description, tool.schema)
-    return tools
+    def owner(self, name: str, entries: Mapping[str, CatalogEntry]) -> ToolId | None:
+        """Return the tool that a name means, which may be a tool of an agent that is not running."""
+        return self._owners.get(name) or next((tool for tool in _ids(entries) if _hashed(tool) == name), None)
+
+    def is_complete(self, entries: Mapping[str, CatalogEntry]) -> bool:
+        return all(tool in self._names for tool in _ids(entries))
+
+    def served(self, entries: Mapping[str, CatalogEntry]) -> dict[ToolId, ServedTool]:
+        def name(tool: ToolId) -> str:
+            return self._names.get(tool) or _hashed(tool)
+
+        tools: dict[ToolId, ServedTool] = {}
+        for agent, entry in entries.items():
+            if entry.chat:
+                about = "\n\n".join(filter(None, (f"Asks the agent {agent}.", entry.description.doc, entry.chat.doc)))
+                listed = Tool(name=name((agent, "")), description=about, input_schema=ASK_SCHEMA)
+                tools[agent, ""] = ServedTool(agent, None, listed)
+            for offer in entry.tools:
+                tools[agent, offer.name] = ServedTool(agent, offer, _listed(name((agent, offer.name)), offer))
+        return tools
+
+    async def claim(self, entries: Mapping[str, CatalogEntry]) -> None:
+        """Store a name for each tool that has none. If several new tools want one name, each gets its prefix."""
+        async with self._claiming:
+            if self.is_complete(entries) or self._ctx.now() < self._retry_at:
+                return
+            try:
+                async with asyncio.timeout(STORAGE_S):
+                    await self._load()
+                wishes = Counter(map(_plain, _ids(entries)))
+                for tool in _ids(entries):
+                    is_contested = bool(tool[1]) and wishes[_plain(tool)] > 1
+                    for name in (*(() if is_contested else (_plain(tool),)), _prefixed(tool), _hashed(tool)):
+                        if tool not in self._names and name not in self._owners:
+                            await self._create(_shortened(name, tool) if len(name) > LONGEST else name, tool)
+            except (AgentBusError, TimeoutError) as error:
+                self._retry_at = self._ctx.now() + RETRY_S
+                self._ctx.log.warning("cannot store the names of new MCP tools, so they end with a hash", error=said(error))
+
+    async def _load(self) -> None:
+        for bucket in reversed(await self._store.all()):
+            for entry in await bucket.entries(f"{self._ctx.me}.names.*"):
+                self._note(entry.key.rpartition(".")[2], entry.value)
+
+    async def _create(self, name: str, tool: ToolId) -> None:
+        bucket, key, value = await self._store.own(), f"{self._ctx.me}.names.{name}", json.dumps(tool).encode()
+        try:
+            await bucket.create(key, value)
+        except Conflict:  # Another process was first.
+            if (entry := await bucket.get(key, confirmed=True)) is None:
+                raise
+            value = entry.value
+        self._note(name, value)
+
+    def _note(self, name: str, value: bytes) -> None:
+        agent, tool = json.loads(value)
+        self._names.setdefault(self._owners.setdefault(name, (agent, tool)), name)
+
+
+def _ids(entries: Mapping[str, CatalogEntry]) -> Iterator[ToolId]:
+    yield from ((agent, "") for agent, entry in entries.items() if entry.chat)
+    yield from ((agent, tool.name) for agent, entry in entries.items() for tool in entry.tools)
+
+
+def _plain(tool: ToolId) -> str:
+    return tool[1] or f"ask_{tool[0]}"
+
+
+def _prefixed(tool: ToolId) -> str:
+    return f"{tool[0]}_{_plain(tool)}"
+
+
+def _hashed(tool: ToolId) -> str:
+    return _shortened(_prefixed(tool), tool)
+
+
+def _shortened(name: str, tool: ToolId) -> str:
+    return f"{name[: LONGEST - 9]}_{sha256('.'.join(tool).encode()).hexdigest()[:8]}"
+
+
+def _listed(name: str, offer: ToolOffer) -> Tool:
+    try:
+        annotations = ToolAnnotations.model_validate(offer.annotations) if offer.annotations else None
+    except ValidationError:  # One agent's mistake must not break the list of all tools.
+        annotations = None
+    return Tool(
+        name=name,
+        description=offer.description,
+        input_schema={**offer.schema, "type": "object"},
+        output_schema=dict(offer.output_schema) if offer.output_schema else None,
+        annotations=annotations,
+    )

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NoReturn
 
 import mcp_types as types
 from mcp.server import Server
@@ -21,14 +21,15 @@ from mcp.server.context import ServerRequestContext
 from mcp.shared.exceptions import MCPError
 
 from .. import __version__
-from ..agents._streamed_replies import Answer
 from ..conversations import Ask, Part
-from ..conversations.tools._codec import CallTool, ToolResult
-from ..errors import AgentBusError, Refused, SchemaMismatch, said
+from ..conversations.tools._codec import CallTool, ToolResult, structured_content
+from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch
+from ._calls import Call, Caller, Dispatcher
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
+from ._endings import Ending
 from ._mcp_approvals import ApprovalPrompt, decide, find_prompt
-from ._mcp_names import ServedTool, served_tools
+from ._mcp_names import ServedTool, ToolId, ToolNames
 from ._responses import Keepalive
 
 McpRequest = ServerRequestContext[Any, Any]
@@ -42,11 +43,23 @@ INPUT_REQUIRED_SINCE = "2026-07-28"
 class _OpenCall:
     """An agent's request, and what has been read of its reply."""
 
-    client: str
-    answer: Answer[Any]
+    owner: str
+    tool: ServedTool
+    answer: Call[Any]
     texts: list[str] = field(default_factory=list[str])
-    failed: bool = False
+    result: ToolResult | None = None
     prompt: ApprovalPrompt | None = None
+
+    def final_result(self) -> types.CallToolResult:
+        offer, result = self.tool.offer, self.result
+        if offer is None or result is None:
+            return Ending(text="".join(self.texts)).mcp_result()
+        data = None if result.failed else structured_content(result, offer)
+        if data is None and offer.output_schema and not result.failed:
+            error = HandlerFailed("the tool has run, but its result is not the object that its output schema describes")
+            return self.answer.ending(error, result.text).mcp_result()
+        content: list[Any] = [types.TextContent(text=result.text)]
+        return types.CallToolResult(content=content, structured_content=data, is_error=result.failed)
 
     async def aclose(self) -> None:
         await self.answer.__aexit__(None, None, None)
@@ -57,13 +70,17 @@ class McpHandlers:
 
     Args:
         catalog: What the agents offer.
-        client: Returns the client of the current request.
+        names: The names of the tools.
+        dispatcher: Calls the agents.
+        caller: Returns the caller of the current request.
         options: Further arguments for the SDK's server.
     """
 
-    def __init__(self, catalog: Catalog, client: Callable[[], Client], **options: Any) -> None:
-        self._catalog, self._client = catalog, client
-        self._named: dict[tuple[str, ...], tuple[dict[str, CatalogEntry], dict[str, ServedTool]]] = {}
+    def __init__(
+        self, catalog: Catalog, names: ToolNames, dispatcher: Dispatcher, caller: Callable[[], Caller], **options: Any
+    ) -> None:
+        self._catalog, self._names, self._dispatcher, self._caller = catalog, names, dispatcher, caller
+        self._served: dict[tuple[str, ...], tuple[dict[str, CatalogEntry], dict[ToolId, ServedTool]]] = {}
         self._held: dict[str, tuple[_OpenCall, asyncio.Task[None]]] = {}
         self.server: Server[Any] = Server(
             "agentbus",
@@ -81,19 +98,34 @@ class McpHandlers:
             await call.aclose()
 
     async def running_tools(self) -> list[types.Tool]:
-        running = await self._catalog.running(self._client().agents)
+        running = await self._catalog.running(self._caller().client.agents)
+        await self._names.claim(self._entries())
         return [tool.listed for tool in self._tools().values() if tool.agent in running]
 
-    def _tools(self) -> dict[str, ServedTool]:
-        """The client's tools. Stopped agents count too, so that their absence renames no tool."""
-        agents, known = self._client().agents, self._catalog.known
-        entries = {agent: known[agent] for agent in agents if agent in known}
-        if agents not in self._named or self._named[agents][0] != entries:
-            self._named[agents] = entries, served_tools(entries)
-        return self._named[agents][1]
+    async def find(self, name: str) -> ServedTool | None:
+        if self._known(name) is None:
+            await self.running_tools()
+        return self._known(name)
+
+    def _entries(self) -> dict[str, CatalogEntry]:
+        """The client's agents, including those that have stopped."""
+        known = self._catalog.known
+        return {agent: known[agent] for agent in self._caller().client.agents if agent in known}
+
+    def _tools(self) -> dict[ToolId, ServedTool]:
+        agents, entries = self._caller().client.agents, self._entries()
+        if agents not in self._served or self._served[agents][0] != entries:
+            if not self._names.is_complete(entries):  # These names are provisional, so they are not cached.
+                return self._names.served(entries)
+            self._served[agents] = entries, self._names.served(entries)
+        return self._served[agents][1]
+
+    def _known(self, name: str) -> ServedTool | None:
+        owner = self._names.owner(name, self._entries())
+        return owner and self._tools().get(owner)
 
     def _schema(self, name: str) -> dict[str, Any] | None:
-        tool = self._tools().get(name)
+        tool = self._known(name)
         return tool.listed.input_schema if tool else None
 
     async def _list_tools(self, request: McpRequest, params: object) -> types.ListToolsResult:
@@ -102,33 +134,42 @@ class McpHandlers:
     async def _call_tool(
         self, request: McpRequest, params: types.CallToolRequestParams
     ) -> types.CallToolResult | types.InputRequiredResult:
-        client = self._client()
+        caller, call = self._caller(), None
         try:
             async with AsyncExitStack() as stack:
                 if params.request_state:
-                    call = self._take(params.request_state, client)
+                    call = self._take(params.request_state, caller)
                     stack.push_async_callback(call.aclose)
-                    await self._decide(call, client, params)
+                    await self._decide(call, caller.client, params)
                 else:
-                    answer = _request(client, await self._find(params.name), params.arguments or {}, _trace(request))
-                    call = _OpenCall(client.name, await stack.enter_async_context(answer))
-                await self._read(call, client, request)
+                    tool = await self.find(params.name) or self._unknown(params.name)
+                    answer = self._request(caller, tool, params.arguments or {}, _trace(request))
+                    call = _OpenCall(caller.owner, tool, await stack.enter_async_context(answer))
+                await self._read(call, caller.client, request)
                 if call.prompt is None:
-                    return _result("".join(call.texts), failed=call.failed)
+                    return call.final_result()
                 stack.pop_all()
-                return self._hold(call, call.prompt, client)
+                return self._hold(call, call.prompt, caller.client)
         except AgentBusError as error:
-            return _result(f"{type(error).__name__}: {said(error)}", failed=True)
+            return (call.answer.ending(error, "".join(call.texts)) if call else Ending(error)).mcp_result()
 
-    async def _find(self, name: str) -> ServedTool:
-        if name not in self._tools():
-            await self.running_tools()
-        tools = self._tools()
-        if name not in tools:
-            renamed = " or ".join(listed for listed, tool in tools.items() if name and tool.name == name)
-            remedy = f"Several agents have it, so call {renamed}" if renamed else "List the tools again"
-            raise MCPError(types.INVALID_PARAMS, f"there is no tool {name[:200]!r}. {remedy}")
-        return tools[name]
+    def _unknown(self, name: str) -> NoReturn:
+        owner, remedy = self._names.owner(name, {}), "List the tools again"
+        if owner is not None and owner[0] in self._caller().client.agents:
+            remedy = f"It belongs to the agent {owner[0]!r}, which is not running or no longer has it"
+        elif renamed := [tool.listed.name for (_, own), tool in self._tools().items() if name and own == name]:
+            remedy = f"Several agents have had this name, so call {' or '.join(renamed)}"
+        raise MCPError(types.INVALID_PARAMS, f"there is no tool {name[:200]!r}. {remedy}")
+
+    def _request(self, caller: Caller, tool: ServedTool, arguments: dict[str, Any], trace: str) -> Call[Any]:
+        if tool.offer is not None:
+            call = CallTool(name=tool.offer.name, arguments=json.dumps(arguments))
+            return self._dispatcher.call(caller, call, ToolResult, to=tool.agent, trace=trace)
+        text, session = arguments.get("text"), arguments.get("session") or ""
+        if not isinstance(text, str) or not isinstance(session, str):
+            raise SchemaMismatch("the argument `text` is required. Pass `text` and `session` as strings")
+        ask, behavior = Ask(text=text, session=session), self._catalog.known[tool.agent].chat
+        return self._dispatcher.call(caller, ask, Part, to=tool.agent, behavior=behavior, trace=trace)
 
     async def _read(self, call: _OpenCall, client: Client, request: McpRequest) -> None:
         """Report parts as progress until the reply ends, or until the client must be asked for an approval."""
@@ -150,7 +191,7 @@ class McpHandlers:
                     status = f"waiting for the approval {part.waits_for!r} (id {part.question_id})"
                     await report(status)
                 elif isinstance(part, ToolResult):
-                    call.texts, call.failed = [part.text], part.failed
+                    call.result = part
                 elif part.text or part.tool:
                     status = "working"
                     call.texts.append(part.text)
@@ -172,14 +213,15 @@ class McpHandlers:
             input_requests={"approval": types.ElicitRequest(params=form)}, request_state=token
         )
 
-    def _take(self, token: str, client: Client) -> _OpenCall:
-        if token not in self._held or self._held[token][0].client != client.name:
+    def _take(self, token: str, caller: Caller) -> _OpenCall:
+        if token not in self._held or self._held[token][0].owner != caller.owner:
             raise MCPError(
                 types.INVALID_PARAMS,
                 "the requestState has expired, was used, or is from another gateway process. Call the tool again",
             )
         call, expiry = self._held.pop(token)
         expiry.cancel()
+        caller.call = call.answer
         return call
 
     async def _decide(self, call: _OpenCall, client: Client, params: types.CallToolRequestParams) -> None:
@@ -194,16 +236,6 @@ class McpHandlers:
                 raise  # Otherwise the question was settled meanwhile, and the agent's reply has the outcome.
 
 
-def _request(client: Client, tool: ServedTool, arguments: dict[str, Any], trace: str) -> Answer[Any]:
-    if tool.name:
-        call = CallTool(name=tool.name, arguments=json.dumps(arguments))
-        return client.stream(call, ToolResult, to=tool.agent, trace=trace)
-    text, session = arguments.get("text"), arguments.get("session") or ""
-    if not isinstance(text, str) or not isinstance(session, str):
-        raise SchemaMismatch("the argument `text` is required. Pass `text` and `session` as strings")
-    return client.stream(Ask(text=text, session=session), Part, to=tool.agent, trace=trace)
-
-
 def _trace(request: McpRequest) -> str:
     found = (request.meta or {}).get("traceparent") or (request.request and request.request.headers.get("traceparent"))
     return found if isinstance(found, str) else ""
@@ -214,7 +246,3 @@ def _may_approve(client: Client, request: McpRequest) -> bool:
     asks = capabilities.elicitation if capabilities else None
     shows_forms = asks is not None and (asks.form is not None or asks.url is None)
     return bool(client.settings.approver_key) and shows_forms and request.protocol_version >= INPUT_REQUIRED_SINCE
-
-
-def _result(text: str, *, failed: bool) -> types.CallToolResult:
-    return types.CallToolResult(content=[types.TextContent(text=text)], is_error=failed)

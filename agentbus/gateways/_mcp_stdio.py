@@ -17,11 +17,14 @@ from mcp_types import NotificationParams
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
+from ._calls import Caller, Dispatcher
 from ._catalog import Catalog
 from ._clients import Client
 from ._clients_file import ClientSettings
 from ._gateway import served_names
+from ._mcp_names import ToolNames
 from ._mcp_server import McpHandlers, McpRequest
+from ._store import GatewayStore
 
 POLL_S = 2.0
 
@@ -55,7 +58,8 @@ class StdioGateway(Agent):
         client = Client(ClientSettings(name=ctx.me), ctx, self._agents)
         lines: Any = _input_lines()
         async with aclosing(Catalog(ctx)) as catalog, stdio_server(lines) as (reader, writer):
-            handlers = McpHandlers(catalog, lambda: client, on_subscriptions_listen=ListenHandler(self._changes))
+            names, listen = ToolNames(ctx, GatewayStore(ctx)), ListenHandler(self._changes)
+            handlers = McpHandlers(catalog, names, Dispatcher(), lambda: Caller(client), on_subscriptions_listen=listen)
             server = handlers.server
             server.add_notification_handler("notifications/initialized", NotificationParams, self._initialized)
             options = server.create_initialization_options(NotificationOptions(tools_changed=True))

@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 from google.protobuf import json_format
@@ -16,13 +16,15 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
+from starlette.types import ASGIApp
 
 from .. import __version__
-from ..agents._streamed_replies import Answer
-from ..errors import HandlerFailed, SchemaMismatch
-from ._frontend import Frontend, client_of, trace_of
+from ..errors import AgentBusError, HandlerFailed, SchemaMismatch
+from ._calls import Call
+from ._frontend import Frontend, caller_of, client_of, trace_of
+from ._idempotency import idempotent
 from ._json_schema import Schema, SchemaSet
-from ._responses import EventStream, event, while_connected
+from ._responses import EventStream, SlowResponse, event
 
 if TYPE_CHECKING:
     from .. import BehaviorDescription
@@ -30,9 +32,10 @@ if TYPE_CHECKING:
 INLINE_BYTES = 16 << 10
 """Larger bodies are parsed in a thread, so that other clients do not wait."""
 _ERROR_FIELDS = {"message": {"type": "string"}, "type": {"type": "string"}, "code": {"type": "integer"}}
+_OPTIONAL_FIELDS = {"ending": {"enum": ["not_started", "partly_done"]}, "text": {"type": "string"}}
 _ERROR: Schema = {
     "type": "object",
-    "properties": {"error": {"type": "object", "properties": _ERROR_FIELDS, "required": list(_ERROR_FIELDS)}},
+    "properties": {"error": {"type": "object", "properties": _ERROR_FIELDS | _OPTIONAL_FIELDS, "required": list(_ERROR_FIELDS)}},
     "required": ["error"],
 }
 _ERROR_REFERENCE = {"$ref": "#/components/schemas/Error"}
@@ -42,7 +45,10 @@ class _HttpApi:
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
 
-    async def call(self, request: Request) -> Response:
+    async def call(self, request: Request) -> ASGIApp:
+        return await idempotent(self._frontend, request, request.path_params["agent"], partial(self._respond, request))
+
+    async def _respond(self, request: Request) -> ASGIApp:
         agent, name = request.path_params["agent"], request.path_params["behavior"]
         behaviors = {each.name: each for each in (await self._frontend.entry(request, agent)).description.behaviors}
         if name not in behaviors:
@@ -53,10 +59,12 @@ class _HttpApi:
             message = await asyncio.to_thread(_parse, behavior.request, body)
         else:
             message = _parse(behavior.request, body)
-        answer = client_of(request).stream(message, behavior.reply, to=agent, trace=trace_of(request))
+        call = self._frontend.dispatcher.call(
+            caller_of(request), message, behavior.reply, to=agent, behavior=behavior, trace=trace_of(request)
+        )
         if behavior.parts:
-            return EventStream(_events(answer), b"event: error\n")
-        return await while_connected(request, _whole(answer))
+            return EventStream(_events(call), call.ending, b"event: error\n")
+        return SlowResponse(partial(_whole, call))
 
     async def openapi(self, request: Request) -> Response:
         paths: Schema = {}
@@ -131,17 +139,20 @@ def _as_json(message: Message) -> object:
         raise HandlerFailed(f"the agent's reply cannot be written as JSON: {error}") from None
 
 
-async def _whole(answer: Answer[Any]) -> Response:
-    async with answer:
-        replies = [reply async for reply in answer]
-    if len(replies) != 1:
-        raise HandlerFailed("the behavior has changed, and now streams its reply. Send the request again")
-    return JSONResponse(_as_json(replies[0]))
+async def _whole(call: Call[Any]) -> Response:
+    try:
+        async with call:
+            replies = [reply async for reply in call]
+        if len(replies) != 1:
+            raise HandlerFailed("the behavior has changed, and now streams its reply")
+        return JSONResponse(_as_json(replies[0]))
+    except AgentBusError as error:
+        return call.ending(error).http_response()
 
 
-async def _events(answer: Answer[Any]) -> AsyncGenerator[bytes, None]:
-    async with answer:
-        async for part in answer:
+async def _events(call: Call[Any]) -> AsyncGenerator[bytes, None]:
+    async with call:
+        async for part in call:
             yield event(_as_json(part))
 
 

@@ -1,35 +1,25 @@
-"""Responses that wait for an agent: they stop when the client leaves, and they keep a silent stream open."""
+"""Responses that wait for an agent: they stop when the client leaves, and they keep a silent connection open."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
-from typing import Any
 
 from starlette.datastructures import Headers
-from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from .._web import error_response
-from ..errors import AgentBusError, said
+from ..errors import AgentBusError
+from ._endings import Ending
 
 KEEPALIVE_S = 15.0
 """Many clients and proxies give up after 60 s of silence."""
 WAITING = b": waiting\n\n"
-STREAM_HEADERS = [
-    (b"content-type", b"text/event-stream"),
-    (b"cache-control", b"no-store"),
-    (b"x-accel-buffering", b"no"),
-]
-
-
-def failure_response(error: AgentBusError) -> Response:
-    """OpenAI's clients repeat a request after any status from 500 up, unless ``x-should-retry`` forbids that."""
-    headers = {"x-should-retry": "true" if error.retryable else "false"}
-    return error_response(error.code, said(error), headers, type(error).__name__)
+_UNBUFFERED = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]
+STREAM_HEADERS = [(b"content-type", b"text/event-stream"), *_UNBUFFERED]
+SLOW_HEADERS = [(b"content-type", b"application/json"), (b"agentbus-status", b"in-body"), *_UNBUFFERED]
 
 
 def event(data: object) -> bytes:
@@ -56,26 +46,28 @@ class Keepalive:
     """While its block runs, calls `send` after each `KEEPALIVE_S` without a call of `touch`."""
 
     def __init__(self, send: Callable[[], Awaitable[object]]) -> None:
-        self._send, self._now = send, asyncio.get_running_loop().time
+        self._send, self._loop = send, asyncio.get_running_loop()
+        self._sending: asyncio.Future[object] | None = None
 
     def __enter__(self) -> Keepalive:
         self.touch()
-        self._task = asyncio.create_task(self._run(), name="keepalive")
+        self._timer = self._loop.call_at(self._due_at, self._check)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._task.cancel()
-        del self._task  # The cancelled task refers to this object, which would make a cycle.
+        self._timer.cancel()
+        if self._sending is not None:
+            self._sending.cancel()
 
     def touch(self) -> None:
-        self._due_at = self._now() + KEEPALIVE_S
+        self._due_at = self._loop.time() + KEEPALIVE_S
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(self._due_at - self._now())
-            if self._now() >= self._due_at:
-                self.touch()
-                await self._send()
+    def _check(self) -> None:
+        if self._loop.time() >= self._due_at:
+            self.touch()
+            if self._sending is None or self._sending.done():
+                self._sending = asyncio.ensure_future(self._send())
+        self._timer = self._loop.call_at(self._due_at, self._check)
 
 
 @asynccontextmanager
@@ -105,41 +97,76 @@ async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], No
         watcher.cancel()
 
 
-async def while_connected(request: Request, work: Coroutine[Any, Any, Response]) -> Response:
+class _Body:
+    """Sends the headers with the first bytes, so that an early error can still have its own status."""
+
+    def __init__(self, send: Send, headers: list[tuple[bytes, bytes]]) -> None:
+        self._send, self._headers = send, headers
+        self.started = False
+
+    async def write(self, data: bytes, more: bool = True) -> None:
+        if not self.started:
+            self.started = True
+            await self._send({"type": "http.response.start", "status": 200, "headers": list(self._headers)})
+        await self._send({"type": "http.response.body", "body": data, "more_body": more})
+
+
+async def while_connected(receive: Receive, work: Callable[[], Awaitable[Response]]) -> Response:
     """Return the response of `work`, which is cancelled if the client leaves."""
-    async with until_disconnected(request.receive):
-        return await work
+    async with until_disconnected(receive):
+        return await work()
     return Response(status_code=499)
 
 
-class EventStream(Response):
-    """Server-sent events. The status is sent with the first event, so that an early error has its own status.
+class SlowResponse:
+    """A JSON response that may take long. The work is cancelled if the client leaves.
+
+    A proxy ends a silent request, and the client then repeats it. JSON may start with white space, so we send a line
+    break after each `KEEPALIVE_S`. That sends status 200, so a later error is visible only in the body.
+    """
+
+    def __init__(self, work: Callable[[], Awaitable[Response]]) -> None:
+        self._work = work
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        body = _Body(send, SLOW_HEADERS)
+        with Keepalive(lambda: body.write(b"\n")):
+            response = await while_connected(receive, self._work)
+        if body.started:
+            await body.write(bytes(response.body), more=False)
+        else:
+            await response(scope, receive, send)
+
+
+class EventStream:
+    """Server-sent events.
 
     Args:
         events: The encoded events. The generator is closed when the client leaves.
-        error_prefix: The lines before the data of the event that reports a later error.
+        ending: Returns the request's ending for an error of the generator.
+        error_prefix: The lines before the data of the event that reports an error after the first event.
     """
 
-    def __init__(self, events: AsyncGenerator[bytes, None], error_prefix: bytes = b"") -> None:
-        super().__init__()
-        self._events, self._error_prefix = events, error_prefix
-        self._started = False
+    def __init__(
+        self,
+        events: AsyncGenerator[bytes, None],
+        ending: Callable[[AgentBusError], Ending],
+        error_prefix: bytes = b"",
+    ) -> None:
+        self._events, self._ending, self._error_prefix = events, ending, error_prefix
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        async def write(data: bytes, more: bool = True) -> None:
-            if not self._started:
-                self._started = True
-                await send({"type": "http.response.start", "status": 200, "headers": STREAM_HEADERS})
-            await send({"type": "http.response.body", "body": data, "more_body": more})
-
+        body = _Body(send, STREAM_HEADERS)
         async with until_disconnected(receive), aclosing(self._events):
             try:
-                with Keepalive(lambda: write(WAITING)) as keepalive:
+                with Keepalive(lambda: body.write(WAITING)) as keepalive:
                     async for data in self._events:
                         keepalive.touch()
-                        await write(data)
+                        await body.write(data)
             except AgentBusError as error:
-                if not self._started:
-                    raise
-                await write(b"%sdata: %s\n\n" % (self._error_prefix, failure_response(error).body))
-            await write(b"", more=False)
+                response = self._ending(error).http_response()
+                if not body.started:
+                    await response(scope, receive, send)
+                    return
+                await body.write(b"%sdata: %s\n\n" % (self._error_prefix, response.body))
+            await body.write(b"", more=False)

@@ -1,7 +1,8 @@
 """Let outside clients call agents over MCP, A2A, the OpenAI chat API and plain HTTP, until SIGTERM or Ctrl-C.
 
 The URL paths are /mcp for MCP, /a2a/AGENT for A2A, /v1 for the chat API, and /agents/AGENT/BEHAVIOR and /openapi.json
-for plain HTTP. The command does not run the agents. Start them separately, before or after the gateway.
+for plain HTTP, and /healthz for load balancers. The command does not run the agents. Start them separately, before or
+after the gateway.
 
 With --new-client, the command only adds a client to the --clients file, and prints the client's API key. The key is
 shown only once. The client may use the agents that you give as AGENT, or all of the gateway's agents if you give none.
@@ -13,10 +14,10 @@ from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
+from agentbus.runtime._node import DRAIN_S, Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
-from .._common_options import add_link, port, tell
+from .._common_options import add_link, port, seconds, tell
 from .._error_output import UsageError
 from .._output import line, note, record
 from ._run import LEVELS
@@ -40,8 +41,36 @@ def configure(parser: ArgumentParser) -> None:
     add("--new-client", metavar="NAME", help="add a client to the --clients file, print its API key, and exit")
     add(
         "--public-url",
+        action="append",
         metavar="URL",
-        help="the URL that clients use, if they connect through a proxy or a different host name",
+        help="the URL that clients use, if they connect through a proxy or a different host name; may be repeated",
+    )
+    add(
+        "--allow-origin",
+        action="append",
+        default=[],
+        metavar="ORIGIN",
+        help="let web pages of this origin call the gateway (CORS); may be repeated; '*' needs --clients",
+    )
+    add("--public-cards", action="store_true", help="serve A2A agent cards without an API key")
+    add(
+        "--chat-header",
+        default="X-Chat-Id",
+        metavar="NAME",
+        help="the HTTP header in which a chat program names a chat (default: X-Chat-Id)",
+    )
+    add(
+        "--quota-mib",
+        type=float,
+        metavar="MIB",
+        help="the storage for each client's tasks, sessions and images (default: 64, or 192 without --clients)",
+    )
+    add(
+        "--drain",
+        type=seconds,
+        default=DRAIN_S,
+        metavar="TIME",
+        help=f"how long open requests may continue after a stop signal (default: {DRAIN_S:g} s)",
     )
     add("--tls-cert", metavar="FILE", help="serve HTTPS with this PEM certificate chain")
     add("--tls-key", metavar="FILE", help="the private key of the certificate")
@@ -84,6 +113,8 @@ async def _serve(arguments: Namespace) -> None:
     from agentbus.gateways import Gateway
 
     options = ("port", "host", "clients", "public_url", "tls_cert", "tls_key")
+    options += ("allow_origin", "public_cards", "chat_header", "quota_mib")
     gateway = Gateway(arguments.agents, **{name: getattr(arguments, name) for name in options})
-    node = Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents={arguments.name: gateway})
+    agents = {arguments.name: gateway}
+    node = Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents, drain_s=arguments.drain)
     await host(node, lambda: tell(arguments, {"url": gateway.url, "agents": arguments.agents}))

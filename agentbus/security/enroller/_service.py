@@ -201,9 +201,11 @@ class Enroller(Agent):
 
     @every(CONTENT_S)
     async def make_content_stream(self, ctx: Context) -> None:
-        """Retry creating or updating the stream for large durable events, if that has failed before."""
+        """Retry creating or updating the stream for large durable events and the gateways' bucket, after a failure."""
         if not self._streams.has_content:
             await self._streams.ensure_content(ctx, self._storage.state)
+        if not self._streams.has_gateway_bucket:
+            await self._streams.ensure_gateway_bucket(ctx, self._storage.state)
 
     # -- internal ------------------------------------------------------------------------------------------------------
 

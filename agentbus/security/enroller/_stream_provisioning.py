@@ -16,7 +16,7 @@ from ...transports._interface import StreamLimits
 from ..realm._register_stream import register_spec
 from ..realm._state_file import RealmState
 from ._site_provisioning import set_up_hub
-from ._stream_specs import stream_specs
+from ._stream_specs import gateway_spec, stream_specs
 
 
 class StreamProvisioner:
@@ -29,11 +29,12 @@ class StreamProvisioner:
     Attributes:
         made: The settings for which the streams were last created.
         has_content: Whether the stream for large durable events exists.
+        has_gateway_bucket: Whether the gateways' bucket exists.
     """
 
     def __init__(self, limits: StreamLimits | Mapping[str, Any] | None, bucket_bytes: int) -> None:
         self.made: object = None
-        self.has_content = False
+        self.has_content = self.has_gateway_bucket = False
         self._limits = limits if limits is None or isinstance(limits, StreamLimits) else _limits_of(limits)
         self._bucket_bytes = bucket_bytes
         self._warned = False
@@ -54,9 +55,17 @@ class StreamProvisioner:
         await self.ensure_content(ctx, state)
         with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
             await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
+        await self.ensure_gateway_bucket(ctx, state)
         if state.machines:  # The register comes last, so that no node is admitted before its streams exist.
             await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))
         self.made = wanted
+
+    async def ensure_gateway_bucket(self, ctx: Context, state: RealmState) -> None:
+        """Create the gateways' bucket if that is possible. A gateway works without it, and reports its absence."""
+        self.has_gateway_bucket = False  # The realm's settings may have changed.
+        with suppress(Unauthorized, StorageFailed):
+            await ctx.transport.ensure_stream(gateway_spec(state, self.limits(state), self._bucket_bytes))
+            self.has_gateway_bucket = True
 
     async def ensure_content(self, ctx: Context, state: RealmState) -> None:
         """Create the stream for large durable events. A failure is only logged, because all else works without it."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...messaging._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec
 from ...transports._stream_specs import FOREVER, ONE, StreamLimits, StreamSpec, default
 from ..electorate._voter_set_follower import epochs_stream
-from ..realm._permissions import bucket_of, leases_of
+from ..realm._permissions import GATEWAY_BUCKET, bucket_of, leases_of
 from ..realm._state_file import RealmState
 
 __all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
@@ -52,17 +52,23 @@ def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BU
     rooms = {name: layout.rooms.get(name, bucket_bytes) for name in layout.buckets}
     rooms |= dict.fromkeys(map(leases_of, layout.jobs), bucket_bytes)
     rooms |= {bucket_of(escrow): layout.rooms.get(escrow, bucket_bytes) for escrow in layout.escrows}
-    for bucket, room in rooms.items():
-        made.append(
-            StreamSpec(
-                name=f"KV_{realm}_{bucket}",
-                subjects=(f"$KV.{realm}_{bucket}.>",),
-                limits=StreamLimits(max_bytes=room, max_age_s=FOREVER, replicas=limits.replicas),
-                per_subject=ONE,
-                shrink=False,
-                batches=True,
-                message_ttl=True,
-                refuse_when_full=True,
-            )
-        )
-    return made
+    return made + [_bucket_spec(realm, bucket, room, limits.replicas) for bucket, room in rooms.items()]
+
+
+def gateway_spec(state: RealmState, limits: StreamLimits, bucket_bytes: int) -> StreamSpec:
+    """Return the gateways' bucket, which a realm of an older release may not create before ``realm push``."""
+    room = state.layout.rooms.get(GATEWAY_BUCKET, bucket_bytes)
+    return _bucket_spec(state.public.realm, GATEWAY_BUCKET, room, limits.replicas)
+
+
+def _bucket_spec(realm: str, bucket: str, room: int, replicas: int) -> StreamSpec:
+    return StreamSpec(
+        name=f"KV_{realm}_{bucket}",
+        subjects=(f"$KV.{realm}_{bucket}.>",),
+        limits=StreamLimits(max_bytes=room, max_age_s=FOREVER, replicas=replicas),
+        per_subject=ONE,
+        shrink=False,
+        batches=True,
+        message_ttl=True,
+        refuse_when_full=True,
+    )

@@ -38,6 +38,8 @@ ENROL_TYPE = "agentbus-wire-v1-EnrolmentRequest"
 """The type of an enrolment request, as a token of a subject."""
 APPROVING = ("agentbus-wire-v1-WaitingRequest", "agentbus-wire-v1-AnswerRequest")
 """The types of an approver's requests."""
+GATEWAY_BUCKET = "agentbus-gateway"
+"""The bucket that every realm has for its gateways. Each agent may write the keys under its own name."""
 ROLES = ("agent", "approver", "enroller", "joiner", "observer", "operator")
 _READ = ("STREAM.INFO.{s}", "STREAM.MSG.GET.{s}")
 _CONSUME = ("CONSUMER.CREATE.{s}.*", "CONSUMER.INFO.{s}.*", "CONSUMER.MSG.NEXT.{s}.*")
@@ -113,7 +115,7 @@ class Layout:
                 f"realm {self.realm!r}: two of the buckets {', '.join(sorted(all_buckets))} have the same name"
             )
         for name, room in self.rooms.items():
-            if name not in self.buckets and name not in self.escrows:
+            if name not in (*self.buckets, *self.escrows, GATEWAY_BUCKET):
                 raise ConfigurationError(
                     f"realm {self.realm!r} has no bucket or ledger {name!r}, so its size cannot be set"
                 )
@@ -141,7 +143,7 @@ class Layout:
             found[f"agentbus_{realm}_{kind}"] = (f"{realm}.{kind}.{NODE}.>",)
         for job in self.jobs:
             found |= zip(_job_streams(realm, job), _job_streams(realm, JOB).values(), strict=True)
-        for bucket, keys in self.buckets.items():
+        for bucket, keys in {GATEWAY_BUCKET: ("{agent}.>",), **self.buckets}.items():
             prefix = f"$KV.{realm}_{bucket}."
             found[f"KV_{realm}_{bucket}"] = tuple(prefix + key.replace("{agent}", AGENT) for key in keys)
         for escrow in self.escrows:

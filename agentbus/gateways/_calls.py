@@ -1,0 +1,197 @@
+"""Every protocol reaches agents through this module, which applies the rules for users, sessions and quotas."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from ..agents._streamed_replies import Answer
+from ..conversations import Ask
+from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
+from ..conversations.sessions._supplied_history import adapted, check_history
+from ..conversations.tools._codec import CallTool
+from ..errors import AgentBusError, Refused, SchemaMismatch
+from ._clients import Client
+from ._draining import Drain, interrupted
+from ._endings import Ending
+from ._oauth import User
+from ._quota import Quotas, SessionUse
+
+if TYPE_CHECKING:
+    from .. import BehaviorDescription
+
+R = TypeVar("R", bound=Message)
+
+
+class Caller:
+    """The sender of one request.
+
+    Attributes:
+        client: The client, whose name and limits apply.
+        user: The person, if the request has an OAuth token.
+        owner: The name under which the caller's sessions, tasks and keys are stored. No client's name contains ``=``.
+        call: The request's call to an agent, once there is one.
+    """
+
+    __slots__ = ("call", "client", "owner", "user")
+
+    def __init__(self, client: Client, user: User | None = None) -> None:
+        self.client, self.user = client, user
+        self.owner = f"{client.name}={sha256(json.dumps(user).encode()).hexdigest()[:32]}" if user else client.name
+        self.call: Call[Any] | None = None
+
+    @property
+    def started(self) -> bool:
+        return self.call is not None and self.call.started
+
+    def session(self, name: str) -> str:
+        """Return the name under which agents store this caller's session. An unnamed session stays unnamed."""
+        if len(self.owner) + len(name) >= LONGEST:
+            name = sha256(name.encode()).hexdigest()
+        return f"{self.owner}/{name}" if name else ""
+
+
+class Call(Generic[R]):
+    """A request to an agent. Use it like an `Answer`. It is sent when its block is entered."""
+
+    def __init__(self, answer: Answer[R], drain: Drain | None = None, storage: _StorageUse | None = None) -> None:
+        self._answer, self._drain, self._storage = answer, drain, storage
+        self._requests: list[Any] = []
+
+    async def __aenter__(self) -> Self:
+        if self._storage is not None:
+            await self._storage.reserve()
+        try:
+            if self._drain is not None:
+                self._drain.check_accepting()
+                self._drain.interrupts.add(self._interrupt)
+            await self._answer.__aenter__()
+        except BaseException:
+            self._release()
+            raise
+        self._requests = self._answer._calls  # pyright: ignore[reportPrivateUsage]
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._release()
+        await self._answer.__aexit__()
+
+    def __aiter__(self) -> Answer[R]:
+        return self._answer
+
+    @property
+    def id(self) -> str:
+        return self._answer.id
+
+    @property
+    def started(self) -> bool:
+        """Whether a handler may have run. The type of an error proves nothing, because a handler can raise any type."""
+        return any(not request.not_started for request in self._requests)
+
+    def ending(self, error: AgentBusError | None, text: str = "") -> Ending:
+        return Ending(error, self.started, text)
+
+    def _interrupt(self) -> None:
+        for request in self._requests:
+            request.fail(interrupted(request.turn_hint()))
+
+    def _release(self) -> None:
+        if self._drain is not None:
+            self._drain.interrupts.discard(self._interrupt)
+        if self._storage is not None:
+            self._storage.settle()
+            self._storage = None
+
+
+class _StorageUse:
+    """Charges a client for the session that a question may store."""
+
+    def __init__(self, quotas: Quotas, client: Client, agent: str, ask: Ask) -> None:
+        self._quotas, self._client = quotas, client
+        new = sum(len(each.data) for each in ask.attachments)
+        images = new + sum(len(image.data) for message in ask.history.messages for image in message.images)
+        self._use = SessionUse(agent, ask.session, min(ask.ByteSize() - images, LIMIT) + images, new, images)
+
+    async def reserve(self) -> None:
+        if self._use.session:
+            await self._quotas.reserve(self._client, self._use)
+        else:  # The agent chooses a random name, so we cannot measure this session.
+            await self._quotas.charge(self._client, self._use.size, ONCE_S)
+
+    def settle(self) -> None:
+        if self._use.session:
+            self._quotas.settle(self._client, self._use)
+
+
+class Dispatcher:
+    """Prepares calls in a client's name, at the cost of the client's budget.
+
+    Args:
+        drain: Ends the calls when the gateway stops.
+        quotas: Limits the sessions that calls cause.
+    """
+
+    def __init__(self, drain: Drain | None = None, quotas: Quotas | None = None) -> None:
+        self._drain, self._quotas = drain, quotas
+
+    def call(
+        self,
+        caller: Caller,
+        message: Message,
+        reply: type[R],
+        *,
+        to: str,
+        behavior: BehaviorDescription | None = None,
+        trace: str = "",
+        survives_stop: bool = False,
+    ) -> Call[R]:
+        """Check a message, and return its call. An `Ask` needs its `behavior`.
+
+        Args:
+            survives_stop: Whether another gateway process continues the call, so that a stop must not fail it.
+
+        Raises:
+            Refused, SchemaMismatch, PayloadTooLarge: The message holds something that a client may not send.
+        """
+        client, storage = caller.client, None
+        if message.DESCRIPTOR.full_name == Ask.DESCRIPTOR.full_name:
+            assert behavior is not None
+            message = ask = _checked_ask(caller, message, behavior)
+            if self._quotas is not None and _may_store(ask, behavior):
+                storage = _StorageUse(self._quotas, client, to, ask)
+        if isinstance(message, Ask | CallTool):
+            message.ClearField("user")
+            if caller.user is not None:
+                message.user.issuer, message.user.subject = caller.user
+        ctx = client.ctx.with_trace(trace) if trace else client.ctx
+        answer = ctx.stream(message, reply, to=to, budget=client.budget)
+        caller.call = Call(answer, None if survives_stop else self._drain, storage)
+        return caller.call
+
+
+def _checked_ask(caller: Caller, message: Message, behavior: BehaviorDescription) -> Ask:
+    """Return the question as the agent receives it. `message` may have a class that the agent has described."""
+    try:
+        ask = message if isinstance(message, Ask) else Ask.FromString(message.SerializeToString())
+    except DecodeError as error:
+        raise SchemaMismatch(f"the agent's Ask differs from the gateway's Ask ({error}). Upgrade both") from None
+    if any(attachment.cid for attachment in ask.attachments):
+        raise Refused("a client of a gateway may not refer to stored content. Send the attachment as data")
+    check_history(ask)
+    if not ask.session and behavior.history:
+        ask.history.temporary = True
+    if ask.history.temporary:
+        ask.session = secrets.token_hex(16)  # A handler may keep its own state under this name.
+    ask.session = caller.session(ask.session)
+    return adapted(ask, behavior)
+
+
+def _may_store(ask: Ask, behavior: BehaviorDescription) -> bool:
+    if behavior.history:
+        return not ask.history.temporary
+    is_older_release = "history" not in behavior.request.DESCRIPTOR.fields_by_name
+    return bool(ask.session) or is_older_release

@@ -1,0 +1,107 @@
+"""The three endings of a request, and how each protocol reports them.
+
+A request is *not started*, *partly done* or *done*. Clients repeat failed requests by themselves, and a handler that
+has started may already have placed an order. An error's own `retryable` only says that another attempt could succeed.
+So only a request whose handler provably never ran invites a retry.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import mcp_types
+from a2a import types as a2a
+from a2a.utils.errors import InternalError
+from starlette.responses import JSONResponse, Response
+
+from ..errors import AgentBusError, HandlerFailed, Refused, TurnCancelled, said
+
+FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
+"""The errors of models that the chat API regards as ordinary ends of an answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ending:
+    """How a request has ended.
+
+    Attributes:
+        error: None if the request is done.
+        started: Whether the handler may have run.
+        text: The text of the answer so far, if the client has not received it yet.
+    """
+
+    error: AgentBusError | None = None
+    started: bool = False
+    text: str = ""
+
+    @property
+    def name(self) -> str:
+        return "done" if self.error is None else "partly_done" if self.started else "not_started"
+
+    @property
+    def invites_retry(self) -> bool:
+        return self.error is not None and self.error.retryable and not self.started
+
+    @property
+    def message(self) -> str:
+        assert self.error is not None
+        text = said(self.error).encode(errors="replace").decode()  # It may quote a lone surrogate from the request.
+        if self.started and self.status >= 500:
+            return f"{text.rstrip('.')}. The agent may have done part of the work, so check that before you repeat it"
+        return text
+
+    @property
+    def _cause(self) -> str:
+        """The name of the error's class in the agent's process."""
+        return self.error.error_type if isinstance(self.error, HandlerFailed) else type(self.error).__name__
+
+    # -- HTTP and the chat API -----------------------------------------------------------------------------------------
+
+    @property
+    def status(self) -> int:
+        assert self.error is not None
+        if self._cause == "SessionFull":
+            return 400
+        return 502 if self.started and self.error.code == 503 else self.error.code  # 503 means "try again".
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """OpenAI's clients repeat a request after any status from 500 up, unless ``x-should-retry`` forbids that."""
+        return {"x-should-retry": "true", "retry-after": "1"} if self.invites_retry else {"x-should-retry": "false"}
+
+    @property
+    def finish_reason(self) -> str | None:
+        """The chat API's reason for the end of an answer, or None if that API must report an error."""
+        return "stop" if self.error is None else FINISH_REASONS.get(self._cause)
+
+    def http_response(self) -> Response:
+        error = {"message": self.message, "type": type(self.error).__name__, "code": self.status, "ending": self.name}
+        return JSONResponse({"error": error | ({"text": self.text} if self.text else {})}, self.status, self.headers)
+
+    # -- MCP -----------------------------------------------------------------------------------------------------------
+
+    def mcp_result(self) -> mcp_types.CallToolResult:
+        if self.error is None:
+            return mcp_types.CallToolResult(content=[mcp_types.TextContent(text=self.text)], is_error=False)
+        texts = [f"{type(self.error).__name__}: {self.message}", self.text and f"The answer so far:\n{self.text}"]
+        content: list[Any] = [mcp_types.TextContent(text=text) for text in texts if text]
+        return mcp_types.CallToolResult(content=content, is_error=True, _meta={"agentbus/ending": self.name})
+
+    # -- A2A -----------------------------------------------------------------------------------------------------------
+
+    @property
+    def a2a_state(self) -> a2a.TaskState:
+        if self.error is None:
+            return a2a.TaskState.TASK_STATE_COMPLETED
+        if isinstance(self.error, TurnCancelled):
+            return a2a.TaskState.TASK_STATE_CANCELED
+        return a2a.TaskState.TASK_STATE_REJECTED if isinstance(self.error, Refused) else a2a.TaskState.TASK_STATE_FAILED
+
+    @property
+    def a2a_metadata(self) -> dict[str, str]:
+        return {"error": type(self.error).__name__, "ending": self.name}
+
+    def a2a_error(self, **data: str) -> InternalError:
+        """Return the error of a request that has no ended task to show."""
+        return InternalError(f"{type(self.error).__name__}: {self.message}", self.a2a_metadata | data)

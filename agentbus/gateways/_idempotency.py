@@ -1,0 +1,224 @@
+"""The header ``Idempotency-Key``: of all requests with one key, only the first reaches the agent.
+
+The first request claims the key in the gateway's bucket, renews the claim while it runs, and then stores its response.
+A repetition, in any gateway process, waits for that response. If the claim is no longer renewed, the outcome is
+unknown, and the repetition gets an error. The key is released only if the handler never ran.
+
+Reference: draft-ietf-httpapi-idempotency-key-header.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import zlib
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from hashlib import sha256
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, said
+from ..storage import Bucket, Delete, Entry
+from ._endings import Ending
+from ._frontend import Frontend, caller_of
+from ._responses import Keepalive, until_disconnected
+
+HEADER = "idempotency-key"
+LONGEST_KEY = 255
+KEEP_S = 86_400
+RENEW_S, LOST_S = 5.0, 20.0
+"""Seconds after which a claim is renewed, and after which a claim that is not renewed counts as lost."""
+POLL_S = 0.1
+ABSENT_S = 600.0
+"""Seconds for which a request continues after its client has disconnected, so that a repetition finds the answer."""
+RECORD_BYTES = 4096
+"""Room for the part of a record that is not the body."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Record:
+    """What is stored under a key. `status` is 0 until the response starts, and `body` is empty until it has ended."""
+
+    fingerprint: str
+    status: int = 0
+    headers: tuple[tuple[str, str], ...] = ()
+    body: bytes = b""
+    """Compressed with zlib."""
+
+    def encode(self) -> bytes:
+        return json.dumps([self.fingerprint, self.status, self.headers]).encode() + b"\n" + self.body
+
+    @classmethod
+    def decode(cls, value: bytes) -> _Record:
+        head, _, body = value.partition(b"\n")
+        fingerprint, status, headers = json.loads(head)
+        return cls(fingerprint, status, tuple(map(tuple, headers)), body)
+
+    def started(self, status: int, headers: list[tuple[bytes, bytes]]) -> _Record:
+        return replace(self, status=status, headers=tuple((k.decode("latin-1"), v.decode("latin-1")) for k, v in headers))
+
+    def failed(self, ending: Ending) -> _Record:
+        response = ending.http_response()
+        return replace(self.started(response.status_code, response.raw_headers), body=zlib.compress(response.body))
+
+
+Respond = Callable[[], Awaitable[ASGIApp]]
+
+
+async def idempotent(frontend: Frontend, request: Request, agent: str, respond: Respond) -> ASGIApp:
+    """Return the response to a request. For all requests with one key, `respond` calls the agent at most once."""
+    key = request.headers.get(HEADER)
+    if key is None or request.method != "POST" or agent not in caller_of(request).client.agents:
+        return await respond()
+    if not 0 < len(key) <= LONGEST_KEY:
+        raise HTTPException(400, f"an Idempotency-Key needs 1 to {LONGEST_KEY} characters. Use a random UUID")
+    body = await request.body()
+    with suppress(ValueError):  # A client may order the fields differently in each attempt.
+        body = json.dumps(json.loads(body), sort_keys=True).encode()
+    target = json.dumps([request.scope["path"], request.headers.get(frontend.chat_header)]).encode()
+    place = f"{frontend.ctx.me}.keys.{caller_of(request).owner}.{agent}.{sha256(key.encode()).hexdigest()[:32]}"
+    return _KeyedRequest(frontend, request, place, _Record(sha256(target + body).hexdigest()), respond)
+
+
+class _KeyedRequest:
+    def __init__(self, frontend: Frontend, request: Request, key: str, record: _Record, respond: Respond) -> None:
+        self._frontend, self._caller, self._respond = frontend, caller_of(request), respond
+        self._key, self._record = key, record
+        self._sent: _Record | None = None  # The record whose status and headers a repetition has sent.
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        while True:
+            bucket, entry = await self._find()
+            if entry is not None:
+                if _Record.decode(entry.value).fingerprint != self._record.fingerprint:
+                    raise HTTPException(422, "this Idempotency-Key was used for a different request. Use a new key")
+                if await self._repeat(bucket, entry, receive, send):
+                    return
+                continue
+            await self._frontend.quotas.charge(self._caller.client, 0, KEEP_S)
+            try:
+                revision = await bucket.create(self._key, self._record.encode(), ttl_s=KEEP_S)
+            except Conflict:
+                await asyncio.sleep(POLL_S)
+            else:
+                await self._run(bucket, revision, scope, receive, send)
+                return
+
+    async def _find(self) -> tuple[Bucket, Entry | None]:
+        buckets = await self._frontend.store.all()
+        for bucket in buckets:
+            if entry := await bucket.get(self._key):
+                return bucket, entry
+        return buckets[0], None
+
+    # -- the first request ---------------------------------------------------------------------------------------------
+
+    async def _run(self, bucket: Bucket, revision: int, scope: Scope, receive: Receive, send: Send) -> None:
+        compressor, body, room = zlib.compressobj(1), bytearray(), bucket.max_value - RECORD_BYTES
+        complete, over = False, asyncio.Event()
+
+        async def recording_send(message: Message) -> None:
+            nonlocal complete
+            if message["type"] == "http.response.start":
+                self._record = self._record.started(message["status"], message.get("headers", []))
+            else:
+                body.extend(compressor.compress(message.get("body", b"")) if len(body) <= room else b"")
+                if complete := not message.get("more_body"):
+                    over.set()
+            await send(message)
+
+        async def patient_receive() -> Message:
+            message = await receive()
+            if message["type"] == "http.disconnect":
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(ABSENT_S):
+                        await over.wait()
+            return message
+
+        renewing = asyncio.create_task(self._renew(bucket, revision, over), name="idempotency key")
+        self._caller.client.aborts.add(over.set)
+        try:
+            await (await self._respond())(scope, patient_receive, recording_send)
+        finally:
+            self._caller.client.aborts.discard(over.set)
+            over.set()
+            await renewing
+            record = replace(self._record, body=bytes(body) + compressor.flush())
+            if not complete:
+                record = record.failed(_unknown_outcome())
+            elif len(record.body) > room:
+                text = "the request with this Idempotency-Key has run, but its response was too large to be stored"
+                record = record.failed(Ending(PayloadTooLarge(text), started=True))
+            await self._finish(bucket, record)
+
+    async def _renew(self, bucket: Bucket, revision: int, over: asyncio.Event) -> None:
+        """Nobody else writes a claimed key. The revision only keeps a delayed renewal from replacing the response."""
+        while not over.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RENEW_S):
+                    await over.wait()
+                return
+            with suppress(AgentBusError):
+                try:
+                    revision = await bucket.update(self._key, self._record.encode(), revision, ttl_s=KEEP_S)
+                except Conflict:  # A renewal was stored, but not acknowledged.
+                    revision = await bucket.revision(self._key)
+
+    async def _finish(self, bucket: Bucket, record: _Record) -> None:
+        try:
+            if self._caller.started:
+                self._frontend.quotas.add(self._caller.client, len(value := record.encode()), KEEP_S)
+                await bucket.put(self._key, value, ttl_s=KEEP_S)
+            else:
+                await bucket.commit([Delete(self._key, ttl_s=LOST_S)])
+        except AgentBusError as error:
+            self._frontend.ctx.log.warning("the response to an Idempotency-Key was not stored", error=said(error))
+
+    # -- a repetition --------------------------------------------------------------------------------------------------
+
+    async def _repeat(self, bucket: Bucket, entry: Entry, receive: Receive, send: Send) -> bool:
+        """Send the response of the first request. Return False, having sent nothing, if that request never started."""
+        record, now = _Record.decode(entry.value), self._frontend.ctx.now
+
+        async def keep_alive() -> None:
+            if record.status:  # Both JSON and server-sent events may start with empty lines.
+                await self._write(send, record, b"\n", more=True)
+
+        async with until_disconnected(receive):
+            try:
+                with Keepalive(keep_alive):
+                    renewed_at = now()
+                    while not record.body:
+                        self._frontend.drain.check_accepting()
+                        await asyncio.sleep(POLL_S)
+                        latest = await bucket.get(self._key)
+                        if latest is None or _Record.decode(latest.value).fingerprint != record.fingerprint:
+                            if self._sent is None:
+                                return False
+                            raise Conflict("the request with this Idempotency-Key never started. Send it again")
+                        if latest.revision != entry.revision:
+                            entry, record, renewed_at = latest, _Record.decode(latest.value), now()
+                        elif now() - renewed_at > LOST_S:
+                            record = record.failed(_unknown_outcome())
+            except AgentBusError as error:  # With the same key, another attempt is safe.
+                record = record.failed(Ending(error))
+            await self._write(send, record, zlib.decompress(record.body), more=False)
+        return True
+
+    async def _write(self, send: Send, record: _Record, body: bytes, *, more: bool) -> None:
+        if self._sent is None:
+            self._sent = record
+            headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in record.headers]
+            headers = [each for each in headers if each[0] != b"content-length"] + [(b"idempotent-replayed", b"true")]
+            await send({"type": "http.response.start", "status": record.status, "headers": headers})
+        elif record.status != self._sent.status and "event-stream" in dict(self._sent.headers).get("content-type", ""):
+            body = b"event: error\ndata: %s\n\n" % body
+        await send({"type": "http.response.body", "body": body, "more_body": more})
+
+
+def _unknown_outcome() -> Ending:
+    return Ending(HandlerFailed("the request with this Idempotency-Key was interrupted, and has no result"), True)

@@ -1,0 +1,247 @@
+"""Limits the storage that one client causes: its tasks, its idempotency keys, and its sessions with their images.
+
+All of these expire. So a client's usage is one small entry, which maps each hour to the bytes that expire in that hour.
+Every gateway process adds its charges to that entry about once a second, and at once if they are large.
+
+Agents store the sessions, and only they know whether they store anything. We therefore reserve the size of a question
+while it runs, and measure its session afterwards. One more entry for each session records what was charged for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import Counter
+from contextlib import suppress
+from dataclasses import astuple, dataclass, field
+from hashlib import sha256
+from math import ceil, inf
+
+from ..agents._handler_context import Context
+from ..conversations.sessions._codec import decode_head
+from ..conversations.sessions._open_and_list import KEEP_S, check_session, key_of
+from ..errors import AgentBusError, CheckpointInvalid, Conflict, StorageFull, said
+from ..storage import Delete, Entry
+from ._clients import Client
+from ._store import GatewayStore
+
+ENTRY_BYTES = 512
+"""The estimated size of a stored entry without its value."""
+HOUR_S = 3600
+SYNC_S = 1.0
+"""Seconds after which charges are stored."""
+FRESH_S = 5.0
+"""Seconds after which a process reads the charges of the other processes again."""
+WAIT_S = 2.0
+"""Seconds that a request waits for the storage. After that, this process decides with what it knows."""
+RECOUNT_S = 60.0
+"""Seconds between two searches for the deleted sessions of a client whose quota is used up."""
+BATCH = 64
+
+
+@dataclass(frozen=True, slots=True)
+class SessionUse:
+    """One question in a stored session.
+
+    Attributes:
+        size: The bytes to reserve until the session has been measured.
+        new_images: The bytes of the question's images.
+        all_images: The same, but with the images of a supplied history.
+    """
+
+    agent: str
+    session: str
+    size: int
+    new_images: int
+    all_images: int
+
+
+@dataclass(frozen=True, slots=True)
+class _SessionCharge:
+    agent: str
+    session: str
+    hour: int
+    size: int
+    images: int
+
+
+@dataclass(slots=True)
+class _Account:
+    """The usage of one client: the stored `total`, and the `pending` charges by the hour in which they expire."""
+
+    key: str
+    pending: Counter[int] = field(default_factory=Counter[int])
+    total: int = 0
+    reserved: int = 0
+    unmeasured: list[SessionUse] = field(default_factory=list[SessionUse])
+    synced_at: float = -inf
+    recounted_at: float = -inf
+    timer: asyncio.TimerHandle | None = None
+    syncing: asyncio.Task[None] | None = None
+
+
+class Quotas:
+    """The quotas of all clients. Clients are not refused because the storage is unavailable."""
+
+    def __init__(self, ctx: Context, store: GatewayStore) -> None:
+        self._ctx, self._store = ctx, store
+        self._accounts: dict[str, _Account] = {}
+
+    async def aclose(self) -> None:
+        busy = [each for each in self._accounts.values() if each.timer or each.syncing]
+        await asyncio.gather(*map(self._wait_for_sync, busy))
+        for account in busy:
+            if account.timer is not None:
+                account.timer.cancel()
+            if account.syncing is not None:
+                account.syncing.cancel()
+
+    async def charge(self, client: Client, size: int, keep_s: float) -> None:
+        """Charge for an entry that is about to be stored. Raises `StorageFull` if it exceeds the quota."""
+        await self._check(client, size + ENTRY_BYTES)
+        self.add(client, size + ENTRY_BYTES, keep_s)
+
+    def add(self, client: Client, size: int, keep_s: float) -> None:
+        """Charge for bytes that can no longer be refused, such as the answer to an accepted question."""
+        account = self._account(client)
+        account.pending[self._hour(keep_s)] += size
+        self._sync_later(account)
+
+    async def reserve(self, client: Client, use: SessionUse) -> None:
+        """Reserve room for a question until `settle` is called. Raises `StorageFull`."""
+        await self._check(client, use.size)
+        self._account(client).reserved += use.size
+
+    def settle(self, client: Client, use: SessionUse) -> None:
+        account = self._account(client)
+        account.unmeasured.append(use)
+        self._sync_later(account)
+
+    def _account(self, client: Client) -> _Account:
+        if client.name not in self._accounts:
+            self._accounts[client.name] = _Account(f"{self._ctx.me}.usage.{client.name}")
+        return self._accounts[client.name]
+
+    def _hour(self, after_s: float) -> int:
+        return ceil((self._ctx.clock() + after_s) / HOUR_S)
+
+    async def _check(self, client: Client, size: int) -> None:
+        account, now = self._account(client), self._ctx.now()
+
+        def used() -> int:
+            return account.total + account.pending.total() + account.reserved
+
+        is_full = used() + size > client.quota
+        if is_full or now - account.synced_at > FRESH_S or account.pending.total() > client.quota // 64:
+            await self._wait_for_sync(account, recount=is_full and now - account.recounted_at > RECOUNT_S)
+        if used() + size > client.quota:
+            raise StorageFull(
+                f"the client {client.name!r} uses {used() / 2**20:.1f} MiB of its storage quota of "
+                f"{client.quota / 2**20:g} MiB, and this request needs {size:,} bytes. Tasks and idempotency keys "
+                "expire after a day, and unused sessions after 30 days. Wait, or ask the operator to raise quota_mib"
+            )
+
+    # -- storage -------------------------------------------------------------------------------------------------------
+
+    def _sync_later(self, account: _Account) -> None:
+        if account.timer is None:
+            account.timer = asyncio.get_running_loop().call_later(SYNC_S, self._start_sync, account)
+
+    def _start_sync(self, account: _Account, recount: bool = False) -> asyncio.Task[None]:
+        if account.timer is not None:
+            account.timer.cancel()
+            account.timer = None
+        if account.syncing is not None and (account.pending or account.unmeasured):
+            self._sync_later(account)
+        if account.syncing is None:
+            account.syncing = asyncio.create_task(self._sync(account, recount), name=f"{self._ctx.me}: quota")
+        return account.syncing
+
+    async def _wait_for_sync(self, account: _Account, *, recount: bool = False) -> None:
+        await asyncio.wait([self._start_sync(account, recount)], timeout=WAIT_S)
+        account.synced_at = self._ctx.now()
+
+    async def _sync(self, account: _Account, recount: bool) -> None:
+        try:
+            await self._measure_sessions(account)
+            if recount:
+                account.recounted_at = self._ctx.now()
+                await self._release_deleted_sessions(account)
+            await self._exchange(account)
+        except AgentBusError as error:
+            self._ctx.log.warning("cannot update the storage quota of a client", key=account.key, error=said(error))
+        finally:
+            account.syncing = None
+
+    async def _exchange(self, account: _Account) -> None:
+        """Store this process's charges, and learn those of the other processes."""
+        bucket, sent, merged = await self._store.own(), account.pending.copy(), Counter[int]()
+
+        def merge(value: bytes | None) -> bytes:
+            hours, now_s = Counter(dict[int, int](json.loads(value or b"[]"))), self._ctx.clock()
+            hours.update(sent)
+            merged.clear()
+            merged.update({hour: size for hour, size in hours.items() if size and hour * HOUR_S > now_s})
+            return json.dumps(list(merged.items())).encode()
+
+        if sent:
+            await bucket.modify(account.key, merge)
+        else:
+            merge(entry.value if (entry := await bucket.get(account.key)) else None)
+        account.pending.subtract(sent)
+        account.pending = Counter({hour: size for hour, size in account.pending.items() if size})
+        account.total, account.synced_at = merged.total(), self._ctx.now()
+
+    async def _measure_sessions(self, account: _Account) -> None:
+        uses, account.unmeasured = account.unmeasured, []
+        by_session: dict[tuple[str, str], list[SessionUse]] = {}
+        for use in uses:
+            by_session.setdefault((use.agent, use.session), []).append(use)
+        groups = list(by_session.values())
+        try:
+            for start in range(0, len(groups), BATCH):
+                await asyncio.gather(*(self._measure(account, each) for each in groups[start : start + BATCH]))
+        finally:
+            account.reserved -= sum(use.size for use in uses)
+
+    async def _measure(self, account: _Account, uses: list[SessionUse]) -> None:
+        """Replace the charge for one session."""
+        agent, session = uses[0].agent, uses[0].session
+        if (size := await self._session_size(agent, session)) is None:
+            return
+        bucket, key = await self._store.own(), f"{account.key}.{sha256(f'{agent}.{session}'.encode()).hexdigest()[:32]}"
+        while True:
+            entry = await bucket.get(key)
+            old = _SessionCharge(*json.loads(entry.value)) if entry else _SessionCharge(agent, session, 0, 0, 0)
+            images = max(old.images + sum(use.new_images for use in uses), *(use.all_images for use in uses))
+            new = _SessionCharge(agent, session, self._hour(KEEP_S), size + 2 * ENTRY_BYTES, images)
+            with suppress(Conflict):  # Another process has measured the session meanwhile.
+                revision = entry.revision if entry else await bucket.revision(key)
+                await bucket.update(key, json.dumps(astuple(new)).encode(), revision, ttl_s=KEEP_S)
+                break
+        account.pending[old.hour] -= old.size + old.images
+        account.pending[new.hour] += new.size + new.images
+
+    async def _release_deleted_sessions(self, account: _Account) -> None:
+        """A session may have been deleted, or its agent may keep it for less than 30 days."""
+
+        async def release(entry: Entry) -> None:
+            charge = _SessionCharge(*json.loads(entry.value))
+            if await self._session_size(charge.agent, charge.session) is None:
+                with suppress(Conflict):
+                    await bucket.commit([Delete(entry.key, entry.revision, ttl_s=RECOUNT_S)])
+                    account.pending[charge.hour] -= charge.size + charge.images
+
+        bucket = await self._store.own()
+        entries = await bucket.entries(f"{account.key}.*")
+        for start in range(0, len(entries), BATCH):
+            await asyncio.gather(*map(release, entries[start : start + BATCH]))
+
+    async def _session_size(self, agent: str, session: str) -> int | None:
+        entry = await (await self._store.sessions()).get(key_of(agent, check_session(session)))
+        if entry is None:
+            return None
+        try:
+            return decode_head(entry.value, session).kept + len(entry.value)
+        except CheckpointInvalid:  # A later release has written it.
+            return len(entry.value)

@@ -1,0 +1,74 @@
+"""The gateway's bucket, which holds its tasks, idempotency keys, quotas and tool names under the gateway's name.
+
+In a realm with identities, only the enroller creates buckets, and only once ``agentbus realm push`` has permitted it.
+Until then, the gateway uses the bucket of the sessions, as the release before this bucket did. Entries may therefore
+still be in that *former* bucket, and readers look there too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from ..agents._handler_context import Context
+from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
+from ..errors import StorageFailed, Unauthorized
+from ..messaging._site_placement import site_of
+from ..security.realm._permissions import GATEWAY_BUCKET
+from ..storage import Bucket
+from ..transports._domains import DomainTransport
+from ..transports._interface import RestrictedTransport
+
+
+class GatewayStore:
+    """Opens the buckets on first use. Its methods raise the errors of the storage."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._opening = asyncio.Lock()
+        self._own: Bucket | None = None
+        self._sessions: Bucket | None = None
+
+    async def own(self) -> Bucket:
+        """Return the bucket to write to."""
+        if self._own is None:
+            async with self._opening:
+                self._own = self._own or await self._open_own() or await self.sessions()
+        return self._own
+
+    async def sessions(self) -> Bucket:
+        if self._sessions is None:
+            opened = await self._open(BUCKET)
+            self._sessions = self._sessions or opened
+        return self._sessions
+
+    async def all(self) -> tuple[Bucket, ...]:
+        """Return the buckets to read from. The first is `own`."""
+        return tuple(dict.fromkeys((await self.own(), await self.sessions())))
+
+    async def _open(self, name: str) -> Bucket:
+        transport = self._ctx.transport
+        return await Bucket.open(
+            transport, name, realm=self._ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(transport)
+        )
+
+    async def _open_own(self) -> Bucket | None:
+        """Return None only if the bucket provably cannot be used, so that an outage does not split the processes."""
+        transport = self._ctx.transport
+        try:
+            bucket = await self._open(GATEWAY_BUCKET)
+            if not isinstance(transport, RestrictedTransport) or transport.makes_streams or await self._exists():
+                return bucket
+        except Unauthorized:
+            pass
+        except StorageFailed:  # The broker may have no room for another bucket.
+            if await self._exists():
+                raise
+        self._ctx.log.warning(
+            f"the bucket {GATEWAY_BUCKET!r} is not available, so the gateway shares the bucket {BUCKET!r}",
+            remedy="run `agentbus realm push` or give the broker more storage, and then restart the gateway",
+        )
+        return None
+
+    async def _exists(self) -> bool:
+        transport, stream = self._ctx.transport, f"KV_{self._ctx.realm}_{GATEWAY_BUCKET}"
+        return not isinstance(transport, DomainTransport) or await transport.stream_layout(stream) is not None
