@@ -15,7 +15,17 @@ from ..errors import ConfigurationError
 if find_spec("starlette") is None or find_spec("uvicorn") is None:
     raise ConfigurationError("serving HTTP needs Starlette and uvicorn. Run: pip install 'agentbus-network[web]'")
 
-from ._request_checks import BODY_LIMIT, MAX_BODY_BYTES, PUBLIC_URL, checked_origin, checked_public_url, error_response, is_loopback, replay_body, web_app
+from ._request_checks import (
+    BODY_LIMIT,
+    MAX_BODY_BYTES,
+    PUBLIC_URL,
+    checked_origin,
+    checked_public_url,
+    error_response,
+    is_loopback,
+    replay_body,
+    web_app,
+)
 from ._server import WebServer
 
 __all__ = [

@@ -94,7 +94,15 @@ class TaskManager:
 
     # -- for clients ---------------------------------------------------------------------------------------------------
 
-    async def start(self, scope: str, head: a2a.Task, answer: Call[Part], *, durable: bool, on_stored: Callable[[int], None] | None = None) -> LiveTask:
+    async def start(
+        self,
+        scope: str,
+        head: a2a.Task,
+        answer: Call[Part],
+        *,
+        durable: bool,
+        on_stored: Callable[[int], None] | None = None,
+    ) -> LiveTask:
         """Send the request of `answer`, and return its task once the task is stored. `head` gets the turn's id."""
         await self._renew()
         head.status.CopyFrom(status_of(a2a.TaskState.TASK_STATE_WORKING))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import secrets
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -163,6 +162,8 @@ class Dispatcher:
             message = ask = _checked_ask(caller, message, behavior)
             if self._quotas is not None and _may_store(ask, behavior):
                 storage = _StorageUse(self._quotas, client, to, ask)
+        elif message.DESCRIPTOR.full_name == CallTool.DESCRIPTOR.full_name and not isinstance(message, CallTool):
+            message = CallTool.FromString(message.SerializeToString())
         if isinstance(message, Ask | CallTool):
             message.ClearField("user")
             if caller.user is not None:
@@ -184,14 +185,11 @@ def _checked_ask(caller: Caller, message: Message, behavior: BehaviorDescription
     check_history(ask)
     if not ask.session and behavior.history:
         ask.history.temporary = True
-    if ask.history.temporary:
-        ask.session = secrets.token_hex(16)  # A handler may keep its own state under this name.
     ask.session = caller.session(ask.session)
     return adapted(ask, behavior)
 
 
 def _may_store(ask: Ask, behavior: BehaviorDescription) -> bool:
-    if behavior.history:
-        return not ask.history.temporary
-    is_older_release = "history" not in behavior.request.DESCRIPTOR.fields_by_name
-    return bool(ask.session) or is_older_release
+    if "history" not in behavior.request.DESCRIPTOR.fields_by_name:  # An older release stores every session.
+        return True
+    return bool(ask.session) and not ask.history.temporary

@@ -34,7 +34,9 @@ class Client:
         aborts: A function for each open request and each task that is not durable, which ends that work.
     """
 
-    def __init__(self, settings: ClientSettings, ctx: Context, served: Sequence[str], quota_mib: float = QUOTA_MIB) -> None:
+    def __init__(
+        self, settings: ClientSettings, ctx: Context, served: Sequence[str], quota_mib: float = QUOTA_MIB
+    ) -> None:
         self.settings, self.name, self.ctx = settings, settings.name, ctx
         self.agents = tuple(agent for agent in served if settings.agents is None or agent in settings.agents)
         self.budget = settings.budget.name if settings.budget else ""

@@ -173,7 +173,9 @@ def _settings(name: str, table: _ClientTable, path: Path, oauth: OAuthSettings |
     if bool(table.key_sha256) == bool(table.claims):
         raise ConfigurationError(f"clients.{name} needs either key_sha256 or claims")
     if table.claims and oauth is None:
-        raise ConfigurationError(f"clients.{name} has claims, which need a table [oauth] with an issuer and an audience")
+        raise ConfigurationError(
+            f"clients.{name} has claims, which need a table [oauth] with an issuer and an audience"
+        )
     if table.claims and table.approver_key and "sub" not in table.claims:
         raise ConfigurationError(
             f"several users can share clients.{name}, so it cannot have an approver_key. Add `sub` to its claims"

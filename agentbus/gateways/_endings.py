@@ -63,7 +63,7 @@ class Ending:
         assert self.error is not None
         if self._cause == "SessionFull":
             return 400
-        return 502 if self.started and self.error.code == 503 else self.error.code  # 503 means "try again".
+        return 502 if self.started and self.error.code in (429, 503) else self.error.code  # Both mean "retry".
 
     @property
     def headers(self) -> dict[str, str]:

@@ -59,7 +59,9 @@ class _Record:
         return cls(fingerprint, status, tuple(map(tuple, headers)), body)
 
     def started(self, status: int, headers: list[tuple[bytes, bytes]]) -> _Record:
-        return replace(self, status=status, headers=tuple((k.decode("latin-1"), v.decode("latin-1")) for k, v in headers))
+        return replace(
+            self, status=status, headers=tuple((k.decode("latin-1"), v.decode("latin-1")) for k, v in headers)
+        )
 
     def failed(self, ending: Ending) -> _Record:
         response = ending.http_response()

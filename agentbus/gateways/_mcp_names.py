@@ -17,7 +17,6 @@ from hashlib import sha256
 from typing import Any
 
 from mcp_types import Tool, ToolAnnotations
-from pydantic import ValidationError
 
 from ..agents._handler_context import Context
 from ..conversations.tools._codec import ToolOffer
@@ -97,7 +96,9 @@ class ToolNames:
                             await self._create(_shortened(name, tool) if len(name) > LONGEST else name, tool)
             except (AgentBusError, TimeoutError) as error:
                 self._retry_at = self._ctx.now() + RETRY_S
-                self._ctx.log.warning("cannot store the names of new MCP tools, so they end with a hash", error=said(error))
+                self._ctx.log.warning(
+                    "cannot store the names of new MCP tools, so they end with a hash", error=said(error)
+                )
 
     async def _load(self) -> None:
         for bucket in reversed(await self._store.all()):
@@ -141,14 +142,10 @@ def _shortened(name: str, tool: ToolId) -> str:
 
 
 def _listed(name: str, offer: ToolOffer) -> Tool:
-    try:
-        annotations = ToolAnnotations.model_validate(offer.annotations) if offer.annotations else None
-    except ValidationError:  # One agent's mistake must not break the list of all tools.
-        annotations = None
     return Tool(
         name=name,
         description=offer.description,
         input_schema={**offer.schema, "type": "object"},
         output_schema=dict(offer.output_schema) if offer.output_schema else None,
-        annotations=annotations,
+        annotations=ToolAnnotations.model_validate(offer.annotations) if offer.annotations else None,
     )

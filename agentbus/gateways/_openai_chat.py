@@ -100,7 +100,8 @@ class _ChatRequest(BaseModel):
         if self.response_format is not None and self.response_format.type != "text":
             raise HTTPException(400, "an agent chooses the format of its answer. Remove `response_format`")
         text, images = question.read()
-        ask = Ask(text=text, session=chat and f"chat-{chat}", attachments=images)
+        # A single completion has a name too, because a handler may keep its own state under that name.
+        ask = Ask(text=text, session=f"chat-{chat or secrets.token_hex(16)}", attachments=images)
         ask.history.SetInParent()
         ask.history.temporary = not chat
         for message in earlier:

@@ -35,7 +35,9 @@ _ERROR_FIELDS = {"message": {"type": "string"}, "type": {"type": "string"}, "cod
 _OPTIONAL_FIELDS = {"ending": {"enum": ["not_started", "partly_done"]}, "text": {"type": "string"}}
 _ERROR: Schema = {
     "type": "object",
-    "properties": {"error": {"type": "object", "properties": _ERROR_FIELDS | _OPTIONAL_FIELDS, "required": list(_ERROR_FIELDS)}},
+    "properties": {
+        "error": {"type": "object", "properties": _ERROR_FIELDS | _OPTIONAL_FIELDS, "required": list(_ERROR_FIELDS)}
+    },
     "required": ["error"],
 }
 _ERROR_REFERENCE = {"$ref": "#/components/schemas/Error"}

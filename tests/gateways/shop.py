@@ -128,6 +128,7 @@ class Served:
     http: httpx.AsyncClient
     shop: Shop
     stall: Stall
+    gateway_node: Node
 
     def mcp(self, mode=MODERN, key="", **options):
         return mcp_client(self.gateway.url, mode, key, **options)
@@ -151,10 +152,10 @@ async def served(names=("shop", "stall", "till"), url="memory://gateway", **opti
     shop, stall, gateway = Shop(), Stall(), Gateway(names, port=0, **options)
     async with (
         Node(url, agents=[shop, stall, Till(), Approvals([APPROVER.public])]) as node,
-        Node(url, agents=[gateway]),
+        Node(url, agents=[gateway], drain_s=0.1) as gateway_node,
         httpx.AsyncClient(base_url=gateway.url, timeout=60, verify=False) as http,
     ):
-        yield Served(node, gateway, http, shop, stall)
+        yield Served(node, gateway, http, shop, stall, gateway_node)
 
 
 def events(response):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing
-from functools import partial
 from hashlib import sha256
 from uuid import uuid4
 
@@ -20,7 +19,9 @@ from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.gateways import A2aAgent, Gateway
 from agentbus.gateways._a2a_task import ENDED
 from agentbus.gateways._a2a_task_manager import KEEP_S, TaskManager
+from agentbus.gateways._calls import Call
 from agentbus.gateways._clients_file import add_client
+from agentbus.gateways._store import GatewayStore
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     AnswerReply,
@@ -31,7 +32,6 @@ from agentbus.security.approvals import (
     answer_to,
     signed_answer,
 )
-from agentbus.storage import Bucket
 from agentbus.testing import Simulation
 from tests.security.realms.world import World as RealmWorld
 
@@ -117,7 +117,7 @@ class World:
 
     async def start_gateway(self, **options):
         gateway = Gateway([*self.agents, "approvals", "absent"], port=0, clients=self.clients, **options)
-        self.gateway_node = await self.stack.enter_async_context(Node(self.url, agents=[gateway]))
+        self.gateway_node = await self.stack.enter_async_context(Node(self.url, agents=[gateway], drain_s=0.1))
         self.base = gateway.url
 
     async def http(self, key="anna"):
@@ -326,7 +326,7 @@ def test_tasks_of_a_dead_gateway_are_settled_and_removed_after_a_day():
     async def manager(sim, name):
         door = Door()
         node = await sim.node(name, agents=[door])
-        return node, door.ctx, TaskManager(door.ctx, lambda: Bucket.open(node.transport, "tasks"))
+        return node, door.ctx, TaskManager(door.ctx, GatewayStore(door.ctx).all)
 
     async def scenario(sim):
         agents = {"quick": Quick(), "lasting": Lasting()}
@@ -334,7 +334,7 @@ def test_tasks_of_a_dead_gateway_are_settled_and_removed_after_a_day():
         node, ctx, first = await manager(sim, "first")
         ids = {}
         for name in agents:
-            answer = ctx.stream(Ask(text="wait"), Part, to=name)
+            answer = Call(ctx.stream(Ask(text="wait"), Part, to=name))
             ids[name] = (await first.start("a.b", a2a.Task(history=[{}]), answer, durable=name == "lasting")).head.id
         _, _, second = await manager(sim, "second")
         await asyncio.sleep(100)
@@ -346,7 +346,7 @@ def test_tasks_of_a_dead_gateway_are_settled_and_removed_after_a_day():
         await second.aclose()
         await host.stop()
 
-        bucket = await second._bucket()
+        bucket, _ = await second._buckets()
         assert not await bucket.keys("door.tasks.open.>")
         await asyncio.sleep(KEEP_S - 200)
         assert (await second.get("a.b", ids["quick"])).status.state == State.TASK_STATE_FAILED
@@ -363,8 +363,8 @@ def test_a_stale_read_neither_hides_a_task_nor_fails_it():
         doors = [Door(), Door()]
         for number, door in enumerate(doors):
             await sim.node(f"gateway-{number}", agents=[door])
-        first, second = (TaskManager(door.ctx, partial(Bucket.open, door.ctx.transport, "tasks")) for door in doors)
-        answer = doors[0].ctx.stream(Ask(text="wait"), Part, to="quick")
+        first, second = (TaskManager(door.ctx, GatewayStore(door.ctx).all) for door in doors)
+        answer = Call(doors[0].ctx.stream(Ask(text="wait"), Part, to="quick"))
         task = await first.start("a.b", a2a.Task(history=[{}]), answer, durable=False)
         sim.storage_faults(stale_read=1.0)
         assert (await second.get("a.b", task.head.id)).status.state == State.TASK_STATE_WORKING

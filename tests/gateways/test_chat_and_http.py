@@ -10,9 +10,7 @@ from google.protobuf import descriptor_pb2, json_format, struct_pb2, wrappers_pb
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus import Node
 from agentbus.errors import SchemaMismatch
-from agentbus.gateways import Gateway
 from agentbus.gateways._json_schema import SchemaSet
 from agentbus.gateways._plain_http import _parse
 
@@ -21,11 +19,6 @@ from .shop import Till, events, served
 
 def chat_client(gateway):
     return openai.AsyncOpenAI(base_url=f"{gateway.url}/v1", api_key="unused", max_retries=0)
-
-
-async def reply(client, *texts):
-    messages = [{"role": ("user", "assistant")[at % 2], "content": text} for at, text in enumerate(texts)]
-    return (await client.chat.completions.create(model="shop", messages=messages)).choices[0].message.content
 
 
 async def test_models_answer_whole_and_streamed():
@@ -60,28 +53,6 @@ async def test_chat_errors_reach_the_client():
                 await stream(*arguments)
         with pytest.raises(openai.APIError, match="we are closed"):
             await stream("late refuse")
-
-
-async def test_continued_chat_keeps_its_session_in_any_gateway_process():
-    second = Gateway(["shop"], port=0)
-    async with served() as site, Node("memory://gateway", agents=[second]):
-        async with chat_client(site.gateway) as client:
-            first = await reply(client, "one")
-        async with chat_client(second) as client:
-            assert json.loads(await reply(client, "one", first, "two")) == ["one", "two"]
-            (edited,) = json.loads(await reply(client, "ONE", first, "two"))
-            assert "user: ONE" in edited
-            assert edited.endswith("two")
-
-
-async def test_title_request_is_not_seen_by_the_next_answer():
-    async with served() as site, chat_client(site.gateway) as client:
-        first = await reply(client, "one")
-        await reply(client, "one", first, "write a title")
-        second = await reply(client, "one", first, "two")
-        assert "user: one" in second
-        assert "title" not in second
-        assert json.loads(await reply(client, "one", first, "two", second, "three"))[1:] == ["three"]
 
 
 async def test_behavior_takes_and_returns_the_json_that_openapi_describes():

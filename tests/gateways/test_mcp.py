@@ -128,12 +128,11 @@ async def test_late_and_changed_agents_and_equal_tool_names():
     async with served(["shop", "rival", long]) as site, site.mcp() as client:
         assert await names_of(client) == {"ask_shop", "price", "order"}
         async with Node("memory://gateway", agents={"rival": Rival(), long: Rival()}):
-            (shortened,) = await names_of(client) - {"ask_shop", "order", "shop_price", "rival_price"}
+            (shortened,) = await names_of(client) - {"ask_shop", "order", "price", "rival_price"}
             assert len(shortened) == 64
             assert text_of(await client.call_tool(shortened)) == "cheaper"
-            with pytest.raises(MCPError, match="shop_price or rival_price"):
-                await client.call_tool("price")
-        assert await names_of(client) == {"ask_shop", "order", "shop_price"}
+            assert text_of(await client.call_tool("price", {"item": "boat"})) == '{"cents":20000}'
+        assert await names_of(client) == {"ask_shop", "order", "price"}
         async with Node("memory://gateway", agents={"rival": Stall()}):
             assert not (await client.call_tool("test_simple_text")).is_error
 

@@ -1,14 +1,27 @@
-"""MCP's conformance suite and schemathesis against a gateway. `make gateways` installs both and runs this file."""
+"""A gateway with nginx, an OIDC provider, MCP's conformance suite and schemathesis. Run it with `make gateways`."""
 
 import asyncio
 import os
 import sys
+from contextlib import asynccontextmanager
 from pathlib import Path
 
+import httpx
+import httpx2
+import openai
 import pytest
+from mcp import Client
+from mcp.client.oauth import BrowserAuth
+from mcp.client.streamable_http import streamable_http_client
 
+from agentbus import Node
+from agentbus.gateways import Gateway, _responses
 from agentbus.gateways._clients_file import add_client
-from tests.gateways.shop import served
+from tests.gateways.desk import office
+from tests.gateways.shop import bearer, mcp_client, served
+from tests.nats_server import free_port
+
+from .nginx import nginx
 
 TOOLS = Path(__file__).parents[2] / ".venv-gateways"
 IN_BOTH = ("tools-list", "tools-call-simple-text", "tools-call-error", "dns-rebinding-protection")
@@ -59,3 +72,105 @@ async def test_schemathesis_finds_no_failure(tmp_path):
         program = sys.executable, "-S", "-m", "schemathesis.cli", "run", "--max-examples", "25"
         output = await run(*program, *words, folder=tmp_path, PYTHONPATH=str(TOOLS / "python"))
     assert "Tested: 3" in output
+
+
+def asked(text):
+    return {"model": "clerk", "messages": [{"role": "user", "content": text}]}
+
+
+async def test_slow_answer_outlasts_the_timeout_of_nginx(tmp_path, monkeypatch):
+    monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.1)
+    async with (
+        office() as (site, door),
+        nginx(tmp_path, [door.http.base_url.port] * 2, "proxy_read_timeout 1s;") as url,
+        httpx.AsyncClient(timeout=60) as http,
+        http.stream("POST", f"{url}/v1/chat/completions", json=asked("wait one")) as response,
+    ):
+        body = b""
+        async for chunk in response.aiter_bytes():
+            if len(body := body + chunk) >= 20:  # Twice the timeout has passed.
+                site.clerk.go.set()
+    assert (b'"content":"one "' in body, len(site.clerk.asks)) == (True, 1)
+
+
+async def test_rolling_restart_behind_nginx_loses_no_answer(tmp_path):
+    ports, key = [free_port(), free_port()], add_client(tmp_path / "clients.toml", "anna", [])
+
+    async def start(port):
+        gateway = Gateway(["clerk"], port=port, clients=tmp_path / "clients.toml")
+        return await site.stack.enter_async_context(Node(site.url, agents=[gateway], drain_s=60))
+
+    async with office() as (site, _), nginx(tmp_path, ports) as url:
+        nodes = [await start(port) for port in ports]
+        async with openai.AsyncOpenAI(base_url=f"{url}/v1", api_key=key, max_retries=0) as client:
+            for node, port in zip(nodes, ports, strict=True):
+                site.clerk.go.clear()
+                streams = [await client.chat.completions.create(**asked("a wait b"), stream=True) for _ in range(4)]
+                stop = asyncio.create_task(node.stop())
+                site.clerk.go.set()
+                for stream in streams:
+                    assert [chunk.choices[0].delta.content async for chunk in stream] == ["a ", "b ", None]
+                await stop
+                for _ in range(2):
+                    assert (await client.chat.completions.create(**asked("c " * 1_000_000))).choices
+                await start(port)
+        async with mcp_client(url, key=key) as mcp:
+            assert (await mcp.call_tool("ask_clerk", {"text": "d"})).content[0].text == "d "
+    assert len(site.clerk.asks) == 13
+
+
+@asynccontextmanager
+async def oidc_provider():
+    script, environment = Path(__file__).with_name("oidc_provider.py"), {"PYTHONPATH": str(TOOLS / "oidc")}
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-S", "-P", script, env=os.environ | environment, stdout=asyncio.subprocess.PIPE
+    )
+    try:
+        yield (await process.stdout.readline()).decode().strip()
+    finally:
+        process.kill()
+        await process.wait()
+
+
+async def sign_in(url, user):
+    """Connect the official client, and fill in the provider's form. Return the answer of `who`, and the token."""
+    browsers, tokens = [], []
+
+    async def browse(address):
+        async with httpx.AsyncClient(follow_redirects=True, timeout=60) as browser:
+            form = (await browser.get(address)).raise_for_status()
+            await browser.post(form.url, data={"sub": user})
+
+    async def open_url(address):
+        browsers.append(asyncio.create_task(browse(address)))
+
+    async def note_token(request):
+        tokens.append(request.headers.get("authorization", "").removeprefix("Bearer "))
+
+    auth = BrowserAuth(
+        "test", open_url=open_url, registration_params={"token_endpoint_auth_method": "client_secret_post"}
+    )
+    async with (
+        httpx2.AsyncClient(
+            auth=auth.for_server(f"{url}/mcp"), timeout=60, event_hooks={"request": [note_token]}
+        ) as http,
+        Client(streamable_http_client(f"{url}/mcp", http_client=http), cache=None) as mcp,
+    ):
+        answer = (await mcp.call_tool("who")).content[0].text
+    await asyncio.gather(*browsers)
+    return answer, tokens[-1]
+
+
+async def test_official_client_signs_in_at_an_oidc_provider_through_nginx(tmp_path):
+    ports, path = [free_port()] * 2, tmp_path / "clients.toml"
+    async with oidc_provider() as issuer, office() as (site, _), nginx(tmp_path, ports) as url:
+        oauth = f'[oauth]\nissuer = "{issuer}"\naudience = "{url}/mcp"\nscopes = ["email"]\n'
+        path.write_text(f'{oauth}[clients.staff]\nclaims = {{ scope = "email" }}\n')
+        gateway = Gateway(["desk"], port=ports[0], clients=path, public_url=url)
+        await site.stack.enter_async_context(Node(site.url, agents=[gateway], drain_s=0.1))
+        for user in ("anna", "bert"):
+            answer, token = await sign_in(url, user)
+            assert answer == f"staff {issuer} {user}"
+        path.write_text(path.read_text().replace(f"{url}/mcp", "https://other.example/mcp"))
+        other = await site.open_door(clients=path)
+        assert (await other.http.get("/v1/models", headers=bearer(token))).status_code == 401

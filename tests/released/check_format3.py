@@ -110,8 +110,9 @@ async def test_a_gateway_has_its_ended_tasks_and_finishes_an_open_task(written):
             ("open", "TASK_STATE_COMPLETED", "open and finished"),
             ("refuse", "TASK_STATE_REJECTED", ""),
         ]
-        # The assistant answers "session" with the name of the session that the gateway has found for the caller.
-        assert await format3.complete_chat(http, "session", tasks["chat"], "session") == tasks["chat"] != ""
+        # The assistant answers "session" with its session's name. A chat's content no longer leads to a stored session.
+        continued = await format3.complete_chat(http, "session", tasks["chat"], "session")
+        assert continued.startswith("The conversation so far:")
         assert await format3.say(node, "session", "partner") == tasks["context"] != ""
 
 

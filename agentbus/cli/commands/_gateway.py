@@ -116,5 +116,7 @@ async def _serve(arguments: Namespace) -> None:
     options += ("allow_origin", "public_cards", "chat_header", "quota_mib")
     gateway = Gateway(arguments.agents, **{name: getattr(arguments, name) for name in options})
     agents = {arguments.name: gateway}
-    node = Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents, drain_s=arguments.drain)
+    node = Node(
+        arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents, drain_s=arguments.drain
+    )
     await host(node, lambda: tell(arguments, {"url": gateway.url, "agents": arguments.agents}))

@@ -1,0 +1,180 @@
+"""The three endings of a request in each protocol, slow responses, idempotency keys, and stopping."""
+
+import asyncio
+import json
+from contextlib import suppress
+
+import httpx
+import openai
+import pytest
+
+from agentbus.gateways import _catalog, _draining, _idempotency, _responses
+from agentbus.gateways._clients_file import add_client
+
+from .desk import ROUTES, Clerk, office
+from .shop import bearer, events, mcp_client
+
+KEY = {"Idempotency-Key": "order 1"}
+
+
+def asked(text):
+    return {"model": "clerk", "messages": [{"role": "user", "content": text}]}
+
+
+async def test_started_request_invites_no_retry_and_keeps_its_text():
+    async with office() as (site, door), door.openai() as client:
+        for error in ("ModelUnavailable", "NoResponders", "Busy", "DeadlineExceeded"):
+            site.clerk.asks.clear()
+            with pytest.raises(openai.InternalServerError) as raised:
+                await client.chat.completions.create(**asked(f"one {error}"))
+            assert (len(site.clerk.asks), raised.value.body["text"]) == (1, "one ")
+            assert raised.value.status_code != 503
+        for route in ROUTES:
+            assert "partly_done" in (await door.post(route, "NoResponders")).text, route
+        async with mcp_client(door.url) as mcp:
+            result = await mcp.call_tool("ask_clerk", {"text": "one Busy"})
+        assert (result.is_error, result.content[1].text) == (True, "The answer so far:\none ")
+
+
+async def test_request_that_no_agent_has_received_invites_a_retry(monkeypatch):
+    monkeypatch.setattr(_catalog, "FRESH_S", 600)
+    async with office() as (site, door):
+        await door.post("mcp", "one")
+        await site.node.remove("clerk")
+        for route in ROUTES:
+            assert "not_started" in (await door.post(route, "one")).text, route
+        response = await door.post("chat", "one", KEY)
+        assert (response.status_code, response.headers["x-should-retry"]) == (503, "true")
+        await site.node.add(Clerk())
+        assert (await door.post("chat", "one", KEY)).status_code == 200
+
+
+@pytest.mark.parametrize(("error", "reason"), [("AnswerCutOff", "length"), ("AnswerFiltered", "content_filter")])
+async def test_cut_answer_has_its_text_and_finish_reason(error, reason):
+    async with office() as (_, door), door.openai() as client:
+        (choice,) = (await client.chat.completions.create(**asked(f"one {error}"))).choices
+        assert (choice.message.content, choice.finish_reason) == ("one ", reason)
+        chunks = await client.chat.completions.create(**asked(f"one {error}"), stream=True)
+        assert [chunk.choices[0].finish_reason async for chunk in chunks] == [None, reason]
+
+
+async def test_slow_json_response_is_kept_alive(monkeypatch):
+    monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.02)
+    message = {"message": {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "wait one"}]}}
+    async with office() as (site, door):
+        for path, body, says in (
+            ("/v1/chat/completions", asked("wait one"), '"content": "one "'),
+            ("/v1/chat/completions", asked("wait Refused"), '{"error": {"message": "it has failed"'),
+            ("/agents/clerk/repeat", "wait one", '"one "'),
+            ("/a2a/clerk/message:send", message, "TASK_STATE_COMPLETED"),
+        ):
+            site.clerk.go.clear()
+            async with door.http.stream("POST", path, json=body, headers={"A2A-Version": "1.0"}) as response:
+                chunks = response.aiter_bytes()
+                assert (await anext(chunks)).isspace()
+                site.clerk.go.set()
+                assert says in json.dumps(json.loads(b"".join([chunk async for chunk in chunks])))
+
+
+@pytest.mark.parametrize("route", ROUTES)
+async def test_idempotency_key_runs_one_turn_in_two_processes(route):
+    async with office() as (site, first):
+        second = await site.open_door()
+        calls = [asyncio.create_task(door.post(route, "one wait two", KEY)) for door in (first, second, second)]
+        await site.clerk.waiting.wait()
+        assert (await second.post(route, "other", KEY)).status_code == 422
+        site.clerk.go.set()
+        responses = [*await asyncio.gather(*calls), await first.post(route, "one wait two", KEY)]
+    assert len(site.clerk.asks) == len({response.text for response in responses}) == 1
+    assert "two" in responses[0].text
+    assert sum("idempotent-replayed" in response.headers for response in responses) == 3
+
+
+async def test_idempotency_key_belongs_to_one_client_and_agent_and_keeps_an_error(tmp_path):
+    anna, bert = (bearer(add_client(tmp_path / "clients.toml", name, [])) | KEY for name in ("anna", "bert"))
+    async with office(clients=tmp_path / "clients.toml") as (site, door):
+        assert [(await door.post("chat", "Busy", anna)).status_code for _ in range(2)] == [502, 502]
+        assert (await door.post("chat", "one", bert)).status_code == 200
+        assert (await door.post("chat", "one", anna, agent="desk")).status_code == 200
+        assert (await door.post("chat", "one", anna | {"Idempotency-Key": "k" * 300})).status_code == 400
+    assert len(site.clerk.asks) == 2
+
+
+async def test_request_with_a_key_continues_without_its_client():
+    async with office() as (site, door):
+        call = asyncio.create_task(door.post("chat", "wait one", KEY))
+        await site.clerk.waiting.wait()
+        call.cancel()
+        await asyncio.wait([call])
+        assert (await door.post("chat", "other", KEY)).status_code == 422
+        site.clerk.go.set()
+        assert (await door.post("chat", "wait one", KEY)).json()["choices"][0]["message"]["content"] == "one "
+    assert len(site.clerk.asks) == 1
+
+
+async def test_key_of_a_dead_gateway_is_not_run_again(monkeypatch):
+    monkeypatch.setattr(_idempotency, "LOST_S", 0.2)
+    async with office() as (site, first):
+        second, call = await site.open_door(), asyncio.create_task(first.post("chat", "wait", KEY))
+        await site.clerk.waiting.wait()
+        await first.node.abort()
+        await asyncio.gather(call, return_exceptions=True)
+        response = await second.post("chat", "wait", KEY)
+    assert (response.json()["error"]["ending"], response.headers["x-should-retry"]) == ("partly_done", "false")
+    assert len(site.clerk.asks) == 1
+
+
+async def start_all(site, door):
+    calls = []
+    for route in ROUTES:
+        site.clerk.waiting.clear()
+        calls.append(asyncio.create_task(door.post(route, "one wait two")))
+        await site.clerk.waiting.wait()
+    return asyncio.gather(*calls)
+
+
+async def test_stopping_gateway_finishes_open_answers_and_starts_no_more(monkeypatch):
+    monkeypatch.setattr(_draining, "ARRIVAL_S", 0)
+    async with office(drain_s=60) as (site, door), httpx.AsyncClient(base_url=door.url, verify=False) as checker:
+        calls = await start_all(site, door)
+        await door.http.get("/healthz")  # This leaves an idle connection.
+        assert (await checker.get("/healthz")).json() == {"status": "ok"}
+        stop = asyncio.create_task(door.node.stop())
+        with suppress(httpx.TransportError):  # The connection is closed if the stop starts during a request.
+            while (await checker.get("/healthz")).is_success:
+                pass
+        late = await door.post("chat", "late")
+        assert (late.status_code, late.headers["x-should-retry"]) == (503, "true")
+        site.clerk.go.set()
+        for response in await calls:
+            assert "two" in response.text.replace("one wait two", "")
+        await stop
+
+
+async def test_stopped_gateway_ends_open_answers_with_the_error_of_each_protocol():
+    async with office() as (site, door):
+        calls = await start_all(site, door)
+        await door.node.stop()
+        responses = dict(zip(ROUTES, await calls, strict=True))
+    for response in responses.values():
+        assert "the gateway stopped before the answer was complete" in response.text
+    assert [responses[route].status_code for route in ("chat", "http")] == [502, 502]
+    assert [events(responses[route])[-1]["error"]["ending"] for route in ("chat stream", "http stream")] == [
+        "partly_done"
+    ] * 2
+    assert events(responses["mcp"])[-1]["result"]["isError"]
+    assert responses["a2a"].json()["task"]["status"]["state"] == "TASK_STATE_FAILED"
+    assert events(responses["a2a stream"])[-1]["result"]["statusUpdate"]["status"]["state"] == "TASK_STATE_FAILED"
+
+
+async def test_cut_response_in_http_1_0_does_not_look_complete():
+    body = json.dumps({**asked("one wait"), "stream": True})
+    async with office() as (_, door):
+        reader, writer = await asyncio.open_connection("127.0.0.1", door.http.base_url.port)
+        head = f"POST /v1/chat/completions HTTP/1.0\r\nHost: localhost\r\nContent-Length: {len(body)}"
+        writer.write(f"{head}\r\n\r\n{body}".encode())
+        await reader.readuntil(b"one ")
+        await door.node.abort()
+        rest = (await asyncio.gather(reader.read(), return_exceptions=True))[0]
+        writer.close()
+    assert isinstance(rest, ConnectionResetError) or b'"error"' in rest

@@ -1,0 +1,168 @@
+"""Tokens of an OAuth provider, and their users. tests/interop/check_gateways.py signs in at a complete provider."""
+
+import json
+import time
+from contextlib import asynccontextmanager
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from jwt.algorithms import ECAlgorithm
+from starlette.responses import JSONResponse
+from starlette.routing import Route
+
+from agentbus._web import WebServer, web_app
+from agentbus.errors import ConfigurationError
+from agentbus.gateways import _clients, _oauth
+from agentbus.gateways._clients_file import add_client, parse_clients
+
+from .desk import office
+from .shop import bearer, mcp_client
+
+AUDIENCE = "https://bus.example/mcp"
+SECRET = b"s" * 32
+FILE = """
+[oauth]
+issuer = "{issuer}"
+audience = "https://bus.example/mcp"
+scopes = ["agents"]
+
+[clients.boss]
+claims = {{ sub = "carla" }}
+
+[clients.staff]
+claims = {{ groups = "staff", scope = "agents" }}
+"""
+
+
+class Issuer:
+    """Publishes a key, and signs tokens."""
+
+    def __init__(self):
+        self.url, self.key, self.fetches = "", ec.generate_private_key(ec.SECP256R1()), 0
+
+    async def metadata(self, request):
+        return JSONResponse({"issuer": self.url, "jwks_uri": f"{self.url}/keys"})
+
+    async def keys(self, request):
+        self.fetches += 1
+        shared = {"kty": "oct", "k": jwt.utils.base64url_encode(SECRET).decode()}
+        return JSONResponse({"keys": [{"kty": "new"}, shared, ECAlgorithm.to_jwk(self.key.public_key(), as_dict=True)]})
+
+    def token(self, sub="anna", *, key=None, algorithm="ES256", headers=None, **claims):
+        usual = {"iss": self.url, "aud": AUDIENCE, "exp": time.time() + 600, "groups": ["staff"], "scope": "a agents"}
+        claims = {name: value for name, value in (usual | {"sub": sub} | claims).items() if value is not None}
+        return jwt.encode(claims, None if algorithm == "none" else key or self.key, algorithm, headers)
+
+
+@asynccontextmanager
+async def with_issuer(path, **options):
+    issuer = Issuer()
+    routes = [Route("/.well-known/oauth-authorization-server", issuer.metadata), Route("/keys", issuer.keys)]
+    async with WebServer(web_app(routes)) as issuer.server:
+        issuer.url = issuer.server.url
+        path.write_text(FILE.format(issuer=issuer.url))
+        async with office(clients=path, **options) as (site, door):
+            yield issuer, site, door
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "clients.toml"
+
+
+async def status(door, token):
+    return (await door.http.get("/v1/models", headers=bearer(token))).status_code
+
+
+async def test_only_a_valid_token_of_a_listed_user_is_accepted(path):
+    other = ec.generate_private_key(ec.SECP256R1())
+    own_key = {"jwk": ECAlgorithm.to_jwk(other.public_key(), as_dict=True)}
+    async with with_issuer(path) as (issuer, _, door):
+        assert await status(door, issuer.token()) == 200
+        for token in (
+            issuer.token(exp=time.time() - 1),
+            issuer.token(exp=None),
+            issuer.token(nbf=time.time() + 600),
+            issuer.token(algorithm="none"),
+            issuer.token(algorithm="HS256", key=SECRET),
+            issuer.token(key=other, headers=own_key),
+            issuer.token(headers={"kid": "unknown"}),
+            issuer.token(aud="https://other.example"),
+            issuer.token(aud=None),
+            issuer.token(iss=issuer.url[:-1]),
+            issuer.token(sub=None),
+            "a.b.c",
+        ):
+            assert await status(door, token) == 401
+        for claims in ({"groups": ["guests"]}, {"groups": "staffer"}, {"scope": "no-agents"}):
+            assert await status(door, issuer.token(**claims)) == 403
+        assert issuer.fetches == 1
+
+
+async def test_client_finds_the_provider_from_a_refusal(path):
+    async with with_issuer(path, public_url="https://bus.example/team") as (issuer, _, door):
+        challenge = (await door.http.post("/team/mcp")).headers["www-authenticate"]
+        metadata = "/.well-known/oauth-protected-resource"
+        assert challenge == f'Bearer resource_metadata="https://bus.example/team{metadata}/mcp", scope="agents"'
+        for each in (f"/team{metadata}/mcp", f"{metadata}/team/mcp"):
+            document = (await door.http.get(each)).json()
+            assert (document["resource"], document["authorization_servers"]) == (
+                "https://bus.example/team/mcp",
+                [issuer.url],
+            )
+
+
+async def test_users_of_one_client_share_no_session_task_or_key(path):
+    async with with_issuer(path) as (issuer, site, door):
+        anna, bert = (bearer(issuer.token(name)) | {"A2A-Version": "1.0"} for name in ("anna", "bert"))
+        await door.post("mcp", "secret", anna, agent="desk", session="s")
+        assert [
+            "secret" in (await door.post("a2a", "show", each, agent="desk", session="s")).text for each in (anna, bert)
+        ] == [True, False]
+        tasks = [
+            (await door.post("a2a", "one", each | {"Idempotency-Key": "1"})).json()["task"] for each in (anna, bert)
+        ]
+        assert [(ask.user.issuer, ask.user.subject) for ask in site.clerk.asks] == [
+            (issuer.url, "anna"),
+            (issuer.url, "bert"),
+        ]
+        assert (await door.http.get(f"/a2a/clerk/tasks/{tasks[0]['id']}", headers=bert)).status_code == 404
+        assert (await door.http.post(f"/a2a/clerk/tasks/{tasks[0]['id']}:cancel", headers=bert)).status_code == 404
+        assert tasks[0]["id"] not in json.dumps((await door.http.get("/a2a/clerk/tasks", headers=bert)).json())
+        for user, client in (("bert", "staff"), ("carla", "boss")):
+            async with mcp_client(door.url, key=issuer.token(user)) as mcp:
+                assert (await mcp.call_tool("who")).content[0].text == f"{client} {issuer.url} {user}"
+
+
+async def test_keys_follow_the_provider_and_clients_follow_the_file(path, monkeypatch):
+    monkeypatch.setattr(_oauth, "PAUSE_S", 0)
+    monkeypatch.setattr(_oauth, "FRESH_S", 0)
+    monkeypatch.setattr(_clients, "POLL_S", 0.01)
+    async with with_issuer(path) as (issuer, _, door):
+        old, issuer.key = issuer.token(), ec.generate_private_key(ec.SECP256R1())
+        assert [await status(door, token) for token in (old, issuer.token())] == [401, 200]
+        path.write_text(path.read_text().partition("[clients.staff]")[0])
+        key = add_client(path, "dora", [])
+        while await status(door, key) != 200:
+            pass
+        assert await status(door, issuer.token()) == 403
+        await issuer.server.stop()
+        assert await status(door, issuer.token("carla")) == 200
+        monkeypatch.setattr(_oauth, "STALE_S", 0)
+        assert await status(door, issuer.token("carla")) == 503
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        (FILE.format(issuer="https://id.example") + 'approver_key = "a.key"', "several users can share clients.staff"),
+        (FILE.format(issuer="http://id.example"), "must be an HTTPS address"),
+        ('[clients.staff]\nclaims = { sub = "a" }', r"need a table \[oauth\]"),
+        ("[clients.staff]\nclaims = {}", "clients.staff.claims"),
+        ("[clients.staff]", "either key_sha256 or claims"),
+    ],
+)
+def test_mistake_in_the_oauth_settings_is_named(path, text, says):
+    with pytest.raises(ConfigurationError, match=says):
+        parse_clients(text, path)

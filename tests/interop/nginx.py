@@ -1,0 +1,43 @@
+"""Runs nginx with the configuration of docs/guides/gateway-proxy.md, on loopback and without TLS."""
+
+import asyncio
+import re
+import shutil
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+from tests.nats_server import free_port
+
+ROOT = Path(__file__).parents[2]
+TEMPORARY = "".join(f"{kind}_temp_path {kind};\n" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+
+
+def configuration(port: int, gateways: Sequence[int], extra: str = "") -> str:
+    (block,) = re.findall(r"^```nginx\n(.*?)^```$", (ROOT / "docs/guides/gateway-proxy.md").read_text(), re.S | re.M)
+    ports = iter(gateways)
+    block = re.sub(r":800[12]\b", lambda _: f":{next(ports)}", block)
+    block = re.sub(r" *ssl_certificate.*\n", "", block).replace("listen 443 ssl", f"listen 127.0.0.1:{port}")
+    # A worker process would run as another user, who cannot write to the folder.
+    head = "daemon off;\nmaster_process off;\npid nginx.pid;\nevents { worker_connections 4096; }\n"
+    return f"{head}http {{\naccess_log off;\n{TEMPORARY}{extra}\n{block}}}\n"
+
+
+@asynccontextmanager
+async def nginx(folder: Path, gateways: Sequence[int], extra: str = "") -> AsyncIterator[str]:
+    """Yield the address of a proxy for the gateways at these two ports. `extra` is added to the `http` block."""
+    port, program = free_port(), shutil.which("nginx") or ROOT / ".venv-gateways/nginx/bin/nginx"
+    (folder / "nginx.conf").write_text(configuration(port, gateways, extra))
+    process = await asyncio.create_subprocess_exec(program, "-p", folder, "-c", "nginx.conf", "-e", "nginx.log")
+    try:
+        while True:
+            assert process.returncode is None, (folder / "nginx.log").read_text()
+            with suppress(OSError):
+                (await asyncio.open_connection("127.0.0.1", port))[1].close()
+                break
+            await asyncio.sleep(0.01)
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        if process.returncode is None:
+            process.terminate()
+        await process.wait()
