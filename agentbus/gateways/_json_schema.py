@@ -11,6 +11,8 @@ from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
 
+from ..conversations.sessions._image_attachments import MEDIA_TYPES
+
 Schema = dict[str, Any]
 
 _FLOAT_MAX = {Field.CPPTYPE_FLOAT: 3.4028234663852886e38, Field.CPPTYPE_DOUBLE: sys.float_info.max}
@@ -30,6 +32,21 @@ _WELL_KNOWN: dict[str, Schema] = {
     "google.protobuf.Timestamp": {"type": "string", "format": "date-time"},
     "google.protobuf.Value": {},
 }
+_HISTORY_RULES: dict[str, Schema] = {
+    "agentbus.wire.v1.Ask.Message": {
+        "required": ["role"],
+        "properties": {"role": {"type": "string", "enum": ["user", "assistant"]}},
+        "anyOf": [{"properties": {"role": {"const": "user"}}}, {"properties": {"images": {"maxItems": 0}}}],
+    },
+    "agentbus.wire.v1.Ask.Image": {
+        "required": ["mediaType", "data"],
+        "properties": {
+            "mediaType": {"type": "string", "enum": list(MEDIA_TYPES)},
+            "data": {"type": "string", "contentEncoding": "base64", "pattern": _BASE64, "minLength": 2},
+        },
+    },
+}
+"""Describes what `check_history` accepts. The gateway's own validator leaves these rules to that function."""
 
 
 class SchemaSet:
@@ -71,6 +88,8 @@ class SchemaSet:
         }
         if self._request:
             schema |= {"additionalProperties": False} | ({"dependentSchemas": exclusive} if exclusive else {})
+            if not self._aliases and (rules := _HISTORY_RULES.get(descriptor.full_name)):
+                schema |= {**rules, "properties": properties | rules["properties"]}
         return schema
 
     def _field(self, field: Any) -> Schema:

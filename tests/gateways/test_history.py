@@ -33,7 +33,7 @@ async def test_chats_that_begin_alike_share_nothing_and_store_no_session():
     async with office() as (site, door):
         for seen in await asyncio.gather(*(converse(door) for _ in range(8))):
             assert [each["content"] for each in seen] == ["ticket", "I have opened a ticket.", "show"]
-        assert await list_sessions(site.node.transport, "agentbus") == ()
+        assert await list_sessions(site.node.transport, site.node.subjects.realm) == ()
 
 
 async def test_named_chat_keeps_tool_results_in_any_process_while_it_matches(tmp_path):

@@ -54,7 +54,7 @@ async def test_quota_counts_each_stored_session_once_and_frees_deleted_ones(monk
     async with office(quota_mib=0.09) as (site, door):
         assert {await ask("same") for _ in range(10)} | {await ask(str(each), "clerk") for each in range(10)} == {200}
         assert [await ask(session) for session in "abcd"] == [200, 200, 200, 507]
-        assert await delete_session(site.node.transport, "agentbus", "desk", "gateway/a")
+        assert await delete_session(site.node.transport, site.node.subjects.realm, "desk", "gateway/a")
         assert await ask("d") == 200
 
 

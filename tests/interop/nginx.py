@@ -1,6 +1,9 @@
 """Runs nginx with the configuration of docs/guides/gateway-proxy.md, on loopback and without TLS."""
 
 import asyncio
+import grp
+import os
+import pwd
 import re
 import shutil
 from collections.abc import AsyncIterator, Sequence
@@ -18,8 +21,8 @@ def configuration(port: int, gateways: Sequence[int], extra: str = "") -> str:
     ports = iter(gateways)
     block = re.sub(r":800[12]\b", lambda _: f":{next(ports)}", block)
     block = re.sub(r" *ssl_certificate.*\n", "", block).replace("listen 443 ssl", f"listen 127.0.0.1:{port}")
-    # A worker process would run as another user, who cannot write to the folder.
-    head = "daemon off;\nmaster_process off;\npid nginx.pid;\nevents { worker_connections 4096; }\n"
+    user = f"{pwd.getpwuid(os.getuid()).pw_name} {grp.getgrgid(os.getgid()).gr_name}"  # The default may not exist.
+    head = f"user {user};\ndaemon off;\nmaster_process off;\npid nginx.pid;\nevents {{ worker_connections 4096; }}\n"
     return f"{head}http {{\naccess_log off;\n{TEMPORARY}{extra}\n{block}}}\n"
 
 

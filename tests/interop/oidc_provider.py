@@ -3,19 +3,20 @@
 Its access tokens are random strings by default. Here they are JWTs for the resource that the client has asked for.
 """
 
+import os
 import time
 
 import flask
 import oidc_provider_mock
-from joserfc import jwk, jwt
+from authlib.jose import jwt
 from werkzeug.serving import make_server
 
 
-def access_token(client, grant_type, user, scope):
+def access_token(user, scope, **_):
     key = flask.g.oidc_provider_mock_storage.jwk.as_dict(is_private=True)
     issuer, audience = flask.request.host_url.rstrip("/"), flask.request.form["resource"]
     claims = {"iss": issuer, "aud": audience, "sub": user.sub, "scope": scope, "exp": int(time.time()) + 600}
-    return jwt.encode({"alg": "RS256", "kid": key["kid"], "typ": "at+jwt"}, claims, jwk.RSAKey.import_key(key))
+    return jwt.encode({"alg": "RS256", "kid": key["kid"], "typ": "at+jwt"}, claims, key).decode()
 
 
 def announce_pkce(response):
@@ -31,5 +32,5 @@ if __name__ == "__main__":
     oidc_provider_mock.init_app(app)
     app.after_request(announce_pkce)
     server = make_server("127.0.0.1", 0, app, threaded=True)
-    print(f"http://127.0.0.1:{server.port}", flush=True)
+    os.write(1, f"http://127.0.0.1:{server.port}\n".encode())
     server.serve_forever()

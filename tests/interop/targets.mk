@@ -133,7 +133,7 @@ $(GATEWAY_SUITES)/.ready: | $(READY)
 	PATH="$(CURDIR)/$(GATEWAY_SUITES)/node/bin:$$PATH" npm install --silent --no-audit --no-fund --no-update-notifier \
 	    --ignore-scripts --prefix $(GATEWAY_SUITES) @modelcontextprotocol/conformance@0.2.0-alpha.12
 	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/python schemathesis==4.32.5
-	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/oidc oidc-provider-mock==0.3.4 authlib==1.10.0
+	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/oidc oidc-provider-mock==0.3.4 authlib==1.6.5
 	@touch $@
 
 # Debian's package is unpacked, not installed, so that no service starts.
