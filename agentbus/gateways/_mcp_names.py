@@ -12,6 +12,7 @@ import asyncio
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -19,7 +20,7 @@ from typing import Any
 from mcp_types import Tool, ToolAnnotations
 
 from ..agents._handler_context import Context
-from ..conversations.tools._codec import ToolOffer
+from ..conversations.tools._codec import NAME, ToolOffer
 from ..errors import AgentBusError, Conflict, said
 from ._catalog import CatalogEntry
 from ._store import GatewayStore
@@ -99,6 +100,14 @@ class ToolNames:
                 self._ctx.log.warning(
                     "cannot store the names of new MCP tools, so they end with a hash", error=said(error)
                 )
+
+    async def look_up(self, name: str) -> None:
+        """Read the owner of an unknown name. Two processes may have given one tool two names at the same time."""
+        if name not in self._owners and NAME.fullmatch(name) and self._ctx.now() >= self._retry_at:
+            with suppress(AgentBusError, TimeoutError):
+                async with asyncio.timeout(STORAGE_S):
+                    if entry := await (await self._store.own()).get(f"{self._ctx.me}.names.{name}"):
+                        self._note(name, entry.value)
 
     async def _load(self) -> None:
         for bucket in reversed(await self._store.all()):

@@ -105,6 +105,7 @@ class McpHandlers:
     async def find(self, name: str) -> ServedTool | None:
         if self._known(name) is None:
             await self.running_tools()
+            await self._names.look_up(name)
         return self._known(name)
 
     def _entries(self) -> dict[str, CatalogEntry]:

@@ -22,6 +22,7 @@ from ..conversations.sessions._codec import decode_head
 from ..conversations.sessions._open_and_list import KEEP_S, check_session, key_of
 from ..errors import AgentBusError, CheckpointInvalid, Conflict, StorageFull, said
 from ..storage import Delete, Entry
+from ..storage._key_value_bucket import FORGOTTEN_S
 from ._clients import Client
 from ._store import GatewayStore
 
@@ -229,7 +230,7 @@ class Quotas:
             charge = _SessionCharge(*json.loads(entry.value))
             if await self._session_size(charge.agent, charge.session) is None:
                 with suppress(Conflict):
-                    await bucket.commit([Delete(entry.key, entry.revision, ttl_s=RECOUNT_S)])
+                    await bucket.commit([Delete(entry.key, entry.revision, ttl_s=FORGOTTEN_S)])
                     account.pending[charge.hour] -= charge.size + charge.images
 
         bucket = await self._store.own()
