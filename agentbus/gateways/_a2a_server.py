@@ -203,7 +203,7 @@ class _A2aHandler(RequestHandler):
             raise errors.UnsupportedOperationError(message=f"the agent {agent!r} does not answer Ask with Part")
         frontend, caller = self._frontend, caller_of(request)
         frontend.drain.check_accepting()
-        call = frontend.dispatcher.call(
+        call = frontend.calls.call(
             caller, ask, Part, to=agent, behavior=chat, trace=trace_of(request), survives_stop=chat.durable
         )
         head = a2a.Task(context_id=message.context_id, history=[message])

@@ -91,6 +91,7 @@ class LiveTask:
         self._updates: list[str | a2a.TaskStatus] = []
         self._size = 0
         self._detached = False
+        self._output: str | None = None
         self._changed = asyncio.Event()
 
     @property
@@ -105,10 +106,14 @@ class LiveTask:
             raise PayloadTooLarge(f"the answer has more than {MAX_BYTES >> 20} MiB. Ask for less in one task")
         if part.tool:
             self.set_status(status_of(a2a.TaskState.TASK_STATE_WORKING, f"Calls {part.tool}.", tool=part.tool))
+        elif part.status:
+            self.set_status(status_of(a2a.TaskState.TASK_STATE_WORKING, part.status))
         elif not part.waits_for:
             self.set_approval("")
         if part.text:
             self._publish(part.text)
+        if part.HasField("output"):
+            self._output = part.output
         if part.waits_for:
             self.set_approval(part.waits_for, part.question_id)
 
@@ -128,10 +133,11 @@ class LiveTask:
         self._publish(status)
 
     def snapshot(self) -> a2a.Task:
-        """Return the task as it is now, with the text so far as its artifact."""
+        """Return the task as it is now, with the final output or else the text so far as its artifact."""
         task = a2a.Task()
         task.CopyFrom(self.head)
-        if text := "".join(update for update in self._updates if isinstance(update, str)):
+        streamed = (update for update in self._updates if isinstance(update, str))
+        if text := "".join(streamed) if self._output is None else self._output:
             task.artifacts.add(artifact_id=ARTIFACT, parts=[a2a.Part(text=text)])
         return task
 

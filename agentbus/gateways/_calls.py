@@ -126,7 +126,7 @@ class _StorageUse:
             self._quotas.settle(self._client, self._use)
 
 
-class Dispatcher:
+class CallFactory:
     """Prepares calls in a client's name, at the cost of the client's budget.
 
     Args:

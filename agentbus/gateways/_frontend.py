@@ -14,7 +14,7 @@ from starlette.requests import HTTPConnection
 
 from .._web import PUBLIC_URL
 from ..agents._handler_context import Context
-from ._calls import Caller, Dispatcher
+from ._calls import Caller, CallFactory
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client, ClientRegistry
 from ._draining import Drain
@@ -51,7 +51,7 @@ class Frontend:
     store: GatewayStore
     quotas: Quotas
     drain: Drain
-    dispatcher: Dispatcher
+    calls: CallFactory
     chat_header: str
     needs_key: bool
 

@@ -26,7 +26,7 @@ from ..errors import AgentBusError, ConfigurationError
 from ..runtime._agent_view import AgentHost
 from ._a2a_server import a2a_routes
 from ._admission import Admission, Entrance, metadata_route
-from ._calls import Dispatcher
+from ._calls import CallFactory
 from ._catalog import Catalog
 from ._clients import ClientRegistry
 from ._draining import Drain
@@ -179,7 +179,7 @@ class Gateway(Agent):
             store=store,
             quotas=quotas,
             drain=drain,
-            dispatcher=Dispatcher(drain, quotas),
+            calls=CallFactory(drain, quotas),
             chat_header=self._chat_header,
             needs_key=self._clients is not None,
         )

@@ -40,7 +40,7 @@ RECORD_BYTES = 4096
 
 
 @dataclass(frozen=True, slots=True)
-class _Record:
+class _StoredResponse:
     """What is stored under a key. `status` is 0 until the response starts, and `body` is empty until it has ended."""
 
     fingerprint: str
@@ -53,17 +53,17 @@ class _Record:
         return json.dumps([self.fingerprint, self.status, self.headers]).encode() + b"\n" + self.body
 
     @classmethod
-    def decode(cls, value: bytes) -> _Record:
+    def decode(cls, value: bytes) -> _StoredResponse:
         head, _, body = value.partition(b"\n")
         fingerprint, status, headers = json.loads(head)
         return cls(fingerprint, status, tuple(map(tuple, headers)), body)
 
-    def started(self, status: int, headers: list[tuple[bytes, bytes]]) -> _Record:
+    def started(self, status: int, headers: list[tuple[bytes, bytes]]) -> _StoredResponse:
         return replace(
             self, status=status, headers=tuple((k.decode("latin-1"), v.decode("latin-1")) for k, v in headers)
         )
 
-    def failed(self, ending: Ending) -> _Record:
+    def failed(self, ending: Ending) -> _StoredResponse:
         response = ending.http_response()
         return replace(self.started(response.status_code, response.raw_headers), body=zlib.compress(response.body))
 
@@ -83,20 +83,22 @@ async def idempotent(frontend: Frontend, request: Request, agent: str, respond: 
         body = json.dumps(json.loads(body), sort_keys=True).encode()
     target = json.dumps([request.scope["path"], request.headers.get(frontend.chat_header)]).encode()
     place = f"{frontend.ctx.me}.keys.{caller_of(request).owner}.{agent}.{sha256(key.encode()).hexdigest()[:32]}"
-    return _KeyedRequest(frontend, request, place, _Record(sha256(target + body).hexdigest()), respond)
+    return _KeyedRequest(frontend, request, place, _StoredResponse(sha256(target + body).hexdigest()), respond)
 
 
 class _KeyedRequest:
-    def __init__(self, frontend: Frontend, request: Request, key: str, record: _Record, respond: Respond) -> None:
+    def __init__(
+        self, frontend: Frontend, request: Request, key: str, record: _StoredResponse, respond: Respond
+    ) -> None:
         self._frontend, self._caller, self._respond = frontend, caller_of(request), respond
         self._key, self._record = key, record
-        self._sent: _Record | None = None  # The record whose status and headers a repetition has sent.
+        self._sent: _StoredResponse | None = None  # The record whose status and headers a repetition has sent.
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         while True:
             bucket, entry = await self._find()
             if entry is not None:
-                if _Record.decode(entry.value).fingerprint != self._record.fingerprint:
+                if _StoredResponse.decode(entry.value).fingerprint != self._record.fingerprint:
                     raise HTTPException(422, "this Idempotency-Key was used for a different request. Use a new key")
                 if await self._repeat(bucket, entry, receive, send):
                     return
@@ -170,7 +172,7 @@ class _KeyedRequest:
                 except Conflict:  # A renewal was stored, but not acknowledged.
                     revision = await bucket.revision(self._key)
 
-    async def _finish(self, bucket: Bucket, record: _Record) -> None:
+    async def _finish(self, bucket: Bucket, record: _StoredResponse) -> None:
         try:
             if self._caller.started:
                 self._frontend.quotas.add(self._caller.client, len(value := record.encode()), KEEP_S)
@@ -184,7 +186,7 @@ class _KeyedRequest:
 
     async def _repeat(self, bucket: Bucket, entry: Entry, receive: Receive, send: Send) -> bool:
         """Send the response of the first request. Return False, having sent nothing, if that request never started."""
-        record, now = _Record.decode(entry.value), self._frontend.ctx.now
+        record, now = _StoredResponse.decode(entry.value), self._frontend.ctx.now
 
         async def keep_alive() -> None:
             if record.status:  # Both JSON and server-sent events may start with empty lines.
@@ -198,12 +200,12 @@ class _KeyedRequest:
                         self._frontend.drain.check_accepting()
                         await asyncio.sleep(POLL_S)
                         latest = await bucket.get(self._key)
-                        if latest is None or _Record.decode(latest.value).fingerprint != record.fingerprint:
+                        if latest is None or _StoredResponse.decode(latest.value).fingerprint != record.fingerprint:
                             if self._sent is None:
                                 return False
                             raise Conflict("the request with this Idempotency-Key never started. Send it again")
                         if latest.revision != entry.revision:
-                            entry, record, renewed_at = latest, _Record.decode(latest.value), now()
+                            entry, record, renewed_at = latest, _StoredResponse.decode(latest.value), now()
                         elif now() - renewed_at > LOST_S:
                             record = record.failed(_unknown_outcome())
             except AgentBusError as error:  # With the same key, another attempt is safe.
@@ -211,7 +213,7 @@ class _KeyedRequest:
             await self._write(send, record, zlib.decompress(record.body), more=False)
         return True
 
-    async def _write(self, send: Send, record: _Record, body: bytes, *, more: bool) -> None:
+    async def _write(self, send: Send, record: _StoredResponse, body: bytes, *, more: bool) -> None:
         if self._sent is None:
             self._sent = record
             headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in record.headers]

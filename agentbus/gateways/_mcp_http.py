@@ -177,7 +177,7 @@ def _with_session_id(send: Send) -> Send:
 async def mcp_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
     """Without security settings, the SDK leaves ``Host`` and ``Origin`` to our own check."""
     names = ToolNames(frontend.ctx, frontend.store)
-    handlers = McpHandlers(frontend.catalog, names, frontend.dispatcher, _http_caller.get)
+    handlers = McpHandlers(frontend.catalog, names, frontend.calls, _http_caller.get)
     sessions = StreamableHTTPSessionManager(handlers.server, stateless=True)
     endpoint = _McpEndpoint(frontend, handlers, sessions)
     failure: Exception | None = None

@@ -24,7 +24,7 @@ from .. import __version__
 from ..conversations import Ask, Part
 from ..conversations.tools._codec import CallTool, ToolResult, structured_content
 from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch
-from ._calls import Call, Caller, Dispatcher
+from ._calls import Call, Caller, CallFactory
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
 from ._endings import Ending
@@ -71,15 +71,15 @@ class McpHandlers:
     Args:
         catalog: What the agents offer.
         names: The names of the tools.
-        dispatcher: Calls the agents.
+        calls: Calls the agents.
         caller: Returns the caller of the current request.
         options: Further arguments for the SDK's server.
     """
 
     def __init__(
-        self, catalog: Catalog, names: ToolNames, dispatcher: Dispatcher, caller: Callable[[], Caller], **options: Any
+        self, catalog: Catalog, names: ToolNames, calls: CallFactory, caller: Callable[[], Caller], **options: Any
     ) -> None:
-        self._catalog, self._names, self._dispatcher, self._caller = catalog, names, dispatcher, caller
+        self._catalog, self._names, self._calls, self._caller = catalog, names, calls, caller
         self._served: dict[tuple[str, ...], tuple[dict[str, CatalogEntry], dict[ToolId, ServedTool]]] = {}
         self._held: dict[str, tuple[_OpenCall, asyncio.Task[None]]] = {}
         self.server: Server[Any] = Server(
@@ -165,12 +165,12 @@ class McpHandlers:
     def _request(self, caller: Caller, tool: ServedTool, arguments: dict[str, Any], trace: str) -> Call[Any]:
         if tool.offer is not None:
             call = CallTool(name=tool.offer.name, arguments=json.dumps(arguments))
-            return self._dispatcher.call(caller, call, ToolResult, to=tool.agent, trace=trace)
+            return self._calls.call(caller, call, ToolResult, to=tool.agent, trace=trace)
         text, session = arguments.get("text"), arguments.get("session") or ""
         if not isinstance(text, str) or not isinstance(session, str):
             raise SchemaMismatch("the argument `text` is required. Pass `text` and `session` as strings")
         ask, behavior = Ask(text=text, session=session), self._catalog.known[tool.agent].chat
-        return self._dispatcher.call(caller, ask, Part, to=tool.agent, behavior=behavior, trace=trace)
+        return self._calls.call(caller, ask, Part, to=tool.agent, behavior=behavior, trace=trace)
 
     async def _read(self, call: _OpenCall, client: Client, request: McpRequest) -> None:
         """Report parts as progress until the reply ends, or until the client must be asked for an approval."""
@@ -190,13 +190,19 @@ class McpHandlers:
                         if call.prompt is not None:
                             return
                     status = f"waiting for the approval {part.waits_for!r} (id {part.question_id})"
+                    if isinstance(part, Part) and part.text:  # It may be the link at which the user must sign in.
+                        call.texts.append(part.text)
+                        status += f": {part.text.strip()}"
                     await report(status)
                 elif isinstance(part, ToolResult):
                     call.result = part
-                elif part.text or part.tool:
-                    status = "working"
+                else:
                     call.texts.append(part.text)
-                    await report(part.text or f"calling {part.tool}")
+                    if part.HasField("output"):
+                        call.texts = [part.output]
+                    if part.text or part.tool or part.status:
+                        status = part.status or "working"
+                        await report(part.text or part.status or f"calling {part.tool}")
 
     def _hold(self, call: _OpenCall, prompt: ApprovalPrompt, client: Client) -> types.InputRequiredResult:
         async def expire() -> None:

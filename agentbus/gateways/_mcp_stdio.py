@@ -17,7 +17,7 @@ from mcp_types import NotificationParams
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
-from ._calls import Caller, Dispatcher
+from ._calls import Caller, CallFactory
 from ._catalog import Catalog
 from ._clients import Client
 from ._clients_file import ClientSettings
@@ -59,7 +59,9 @@ class StdioGateway(Agent):
         lines: Any = _input_lines()
         async with aclosing(Catalog(ctx)) as catalog, stdio_server(lines) as (reader, writer):
             names, listen = ToolNames(ctx, GatewayStore(ctx)), ListenHandler(self._changes)
-            handlers = McpHandlers(catalog, names, Dispatcher(), lambda: Caller(client), on_subscriptions_listen=listen)
+            handlers = McpHandlers(
+                catalog, names, CallFactory(), lambda: Caller(client), on_subscriptions_listen=listen
+            )
             server = handlers.server
             server.add_notification_handler("notifications/initialized", NotificationParams, self._initialized)
             options = server.create_initialization_options(NotificationOptions(tools_changed=True))

@@ -135,7 +135,7 @@ class _ChatApi:
 
     async def _respond(self, request: Request, asked: _ChatRequest, ask: Ask) -> ASGIApp:
         behavior = await self._behavior(request, asked.model)
-        call = self._frontend.dispatcher.call(
+        call = self._frontend.calls.call(
             caller_of(request), ask, Part, to=asked.model, behavior=behavior, trace=trace_of(request)
         )
         created = int(self._frontend.ctx.clock())
@@ -165,7 +165,10 @@ async def _completion(call: Call[Part], head: dict[str, Any]) -> Response:
     try:
         async with call:
             async for part in call:
-                texts.append(part.text)
+                if part.HasField("output"):
+                    texts = [part.output]
+                else:
+                    texts.append(part.text)
                 tokens = max(tokens, part.tokens)
     except AgentBusError as raised:
         error = raised

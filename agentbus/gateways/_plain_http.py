@@ -61,7 +61,7 @@ class _HttpApi:
             message = await asyncio.to_thread(_parse, behavior.request, body)
         else:
             message = _parse(behavior.request, body)
-        call = self._frontend.dispatcher.call(
+        call = self._frontend.calls.call(
             caller_of(request), message, behavior.reply, to=agent, behavior=behavior, trace=trace_of(request)
         )
         if behavior.parts:

@@ -2,6 +2,8 @@
 
 import pytest
 
+from agentbus import Agent, rpc
+from agentbus.conversations import Ask, Part
 from agentbus.errors import ConfigurationError
 from agentbus.gateways import Gateway
 from agentbus.gateways._clients_file import add_client
@@ -91,3 +93,31 @@ async def test_whole_numbers_of_a_data_part_stay_whole():
     async with office() as (site, door):
         await door.http.post("/a2a/clerk/message:send", json={"message": message}, headers={"A2A-Version": "1.0"})
     assert site.clerk.asks[0].text == '{"a": [4711, 0.5, true], "b": 1e+300}'
+
+
+class Partner(Agent):
+    @rpc(Ask, Part)
+    async def chat(self, ask, ctx):
+        yield Part(status="Looking for seats")
+        yield Part(text="Sign in at the link", waits_for="authorization")
+        yield Part(output="Booked.")
+
+
+async def test_status_messages_and_the_final_output_are_passed_on():
+    async def progress(done, total, message):
+        messages.append(message)
+
+    messages = []
+    async with office(agents=["partner"]) as (site, door), mcp_client(door.url) as mcp:
+        await site.node.add(Partner())
+        result = await mcp.call_tool("ask_partner", {"text": "book"}, progress_callback=progress)
+        assert (result.content[0].text, messages[0]) == ("Booked.", "Looking for seats")
+        assert messages[1].endswith("Sign in at the link")
+        assert "Looking for seats" in (await door.post("a2a stream", "book", agent="partner")).text
+        (task,) = (
+            await door.http.get("/a2a/partner/tasks?includeArtifacts=true", headers={"A2A-Version": "1.0"})
+        ).json()["tasks"]
+        assert task["artifacts"][0]["parts"] == [{"text": "Booked."}]
+        assert (await door.post("chat", "book", agent="partner")).json()["choices"][0]["message"][
+            "content"
+        ] == "Booked."
