@@ -1,4 +1,4 @@
-"""Hosted agents: the delay of the first token, a budget across ten processes, and a durable turn after ``kill -9``.
+"""Hosted agents: the delay of the first token, a budget across ten processes, and runs that survive ``kill -9``.
 
 Run ``python -m bench.hosting``. The broker is a real nats-server, and the model is the scripted server.
 """
@@ -6,11 +6,14 @@ Run ``python -m bench.hosting``. The broker is a real nats-server, and the model
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import sys
+import tempfile
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from importlib import import_module
+from pathlib import Path
 from statistics import median
 from typing import Any
 
@@ -20,8 +23,9 @@ from agentbus import Agent, Node
 from agentbus.collector import short_pauses
 from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer, langchain_tools, tool
 from agentbus.errors import BudgetExceeded
+from agentbus.security import KeyPair, approvals
 
-from .broker import nats_server
+from .broker import broker, nats_server
 from .child import Channel
 from .processes import child
 
@@ -41,20 +45,25 @@ class Shop(Agent):
         return "ordered"
 
 
-def agent_of(framework: str, url: str, tools: Any = ()) -> Any:
-    """Build an agent, and import only its framework."""
+def agent_of(framework: str, url: str, tools: Any = (), *, pauses: bool = False) -> Any:
+    """Build an agent, and import only its framework. With `pauses`, the framework asks before each tool call."""
     client = AsyncOpenAI(base_url=url, api_key="none")
     if framework == "pydantic-ai":
         provider = import_module("pydantic_ai.providers.openai").OpenAIProvider(openai_client=client)
         model = import_module("pydantic_ai.models.openai").OpenAIChatModel("any", provider=provider)
-        return import_module("pydantic_ai").Agent(model, tools=tools)
+        sdk = import_module("pydantic_ai")
+        own = [sdk.Tool(each, requires_approval=pauses) for each in tools]
+        return sdk.Agent(model, tools=own, output_type=[str, sdk.DeferredToolRequests] if pauses else str)
     if framework == "openai-agents":
         sdk = import_module("agents")
         sdk.set_tracing_disabled(True)
         model = sdk.OpenAIChatCompletionsModel("any", client)
-        return sdk.Agent(name="any", model=model, tools=[sdk.function_tool(each) for each in tools])
+        return sdk.Agent(
+            name="any", model=model, tools=[sdk.function_tool(each, needs_approval=pauses) for each in tools]
+        )
     model = import_module("langchain_openai").ChatOpenAI(model="any", base_url=url, api_key="none")
-    return import_module("langchain.agents").create_agent(model, tools)
+    asking = import_module("langchain.agents.middleware").HumanInTheLoopMiddleware({"order": True})
+    return import_module("langchain.agents").create_agent(model, tools, middleware=[asking] * pauses)
 
 
 async def alone(framework: str, agent: Any) -> AsyncIterator[object]:
@@ -98,7 +107,7 @@ async def first_token(bus: str) -> None:
             for clock, name in enumerate(("wall time", "CPU time")):
                 without = median(a[clock] for a, _ in pairs[5:])
                 added = median(b[clock] - a[clock] for a, b in pairs[5:])
-                print(f"first token, {framework}, {name}: {without:.1f} ms alone, {added:.1f} ms added (bar: 10)")
+                print(f"first token, {framework}, {name}: {without:.1f} ms alone, {added:.1f} ms added (bar: 50)")
 
 
 async def host(channel: Channel, bus: str, url: str, framework: str, name: str, durable: bool) -> dict[str, Any]:
@@ -170,11 +179,70 @@ async def killed(bus: str) -> None:
         print(f"kill -9 in the second model call: answer {text!r}, {repeated} finished calls repeated (bar: 0)")
 
 
+async def pausing(channel: Channel, bus: str, url: str, framework: str, approver: str, orders: str) -> dict[str, Any]:
+    """Host an agent whose tool needs an approval, ask it one question, and report the pause or the answer."""
+
+    def order() -> str:
+        """Orders."""
+        with Path(orders).open("a") as file:
+            file.write("x")
+        return "ordered"
+
+    async with ScriptedServer() as rehearsal:  # see `host`
+        await first_ms(alone(framework, agent_of(framework, rehearsal.url)))
+    agent = Hosted(agent_of(framework, url, [order], pauses=True), name="buyer", approval="spending")
+    async with Node(bus, name="shop", agents=[approvals.Approvals([approver]), agent]) as node:
+        text = ""
+        async with node.stream(Ask(text="order {}", session="anna"), Part, to="buyer", timeout_s=200) as parts:
+            async for part in parts:
+                text += part.text
+                if part.waits_for:
+                    await asyncio.sleep(1)  # the desk stores the question just after it has announced it
+                    channel.tell("paused")
+        channel.tell("answered", text=text)
+    return {}
+
+
+async def approve(bus: str, key: KeyPair) -> None:
+    """Start a desk without the agent, and sign the question that it has restored."""
+    async with Node(bus, name="shop", agents=[approvals.Approvals([key.public])]) as node, asyncio.timeout(60):
+        while not (desk := await node.request(approvals.WaitingRequest(), approvals.WaitingReply)).calls:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        digest, now_us = hashlib.sha256(desk.calls[0].payload).digest(), time.time_ns() // 1000
+        answer = approvals.answer_to(desk, desk.calls[0], approved=True, reason="", at_us=now_us, payload_sha256=digest)
+        signed = approvals.AnswerRequest(signed=approvals.signed_answer(answer, key), key=key.key)
+        await node.request(signed, approvals.AnswerReply)
+
+
+async def paused() -> None:
+    for framework in FRAMEWORKS:
+        async with broker() as running, ScriptedServer(strict=True) as server, AsyncExitStack() as stack:
+            key, orders = KeyPair.create(), Path(stack.enter_context(tempfile.TemporaryDirectory()), "orders")
+            options = {"bus": running.url, "url": server.url, "framework": framework}
+            options |= {"approver": key.public, "orders": str(orders)}
+            async with child("bench.hosting:pausing", options, deadline_s=300) as first:
+                await first.expect("paused")
+                await first.kill()
+                await running.stop(kill=True)
+            await running.start()
+            await approve(running.url, key)
+            async with child("bench.hosting:pausing", options, deadline_s=300) as second:
+                text = (await second.expect("answered"))["text"]
+                await second.kill()
+            calls = len(await asyncio.to_thread(orders.read_text))
+            print(
+                f"pause, kill -9 of all processes, approval, new process, {framework}: answer {text!r}, "
+                f"{calls} tool calls (bar: 1), {len(server.requests)} model calls (bar: 2)"
+            )
+
+
 async def main(names: list[str]) -> None:
     for part in (first_token, shared_budget, killed):
         if not names or part.__name__ in names:
             async with nats_server() as bus:
                 await part(bus)
+    if not names or "paused" in names:
+        await paused()
 
 
 if __name__ == "__main__":

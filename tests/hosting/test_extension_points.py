@@ -89,6 +89,30 @@ async def test_no_text_passes_before_the_input_guardrails(node, client, trips):
     assert ("".join(texts), "Tripwire" in str(error)) == (("", True) if trips else ("You said: hi", False))
 
 
+@pytest.mark.parametrize("guarded", ["output", "tool"])
+async def test_a_failed_turn_keeps_its_call_but_not_what_a_guardrail_has_blocked(node, server, client, guarded):
+    @agents.output_guardrail
+    async def check_answer(context, agent, output):
+        return agents.GuardrailFunctionOutput(None, tripwire_triggered="The tool said" in output)
+
+    @agents.tool_output_guardrail
+    def check_result(data):
+        return agents.ToolGuardrailFunctionOutput.raise_exception()
+
+    @agents.function_tool(tool_output_guardrails=[check_result] * (guarded == "tool"))
+    def lookup() -> str:
+        """Looks a customer up."""
+        return "4711"
+
+    await node.add(Hosted(named(client, "support", tools=[lookup], output_guardrails=[check_answer])))
+    with pytest.raises(AgentBusError, match="TripwireTriggered"):
+        await say(node, "lookup {}")
+    await say(node, "hi")
+    _, call, result, answer, _ = server.requests[-1]["messages"]
+    assert (call["tool_calls"][0]["function"]["name"], answer["content"]) == ("lookup", "(no answer)")
+    assert (result["content"] == "4711") == (guarded == "output")
+
+
 async def test_a_run_config_and_hooks_are_merged(node, server, client):
     events = []
 

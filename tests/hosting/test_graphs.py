@@ -19,7 +19,18 @@ from langgraph.store.memory import InMemoryStore
 from langgraph.types import interrupt
 
 from agentbus import Agent, Node, rpc
-from agentbus.conversations import Ask, Attachment, Budget, Hosted, Part, delete_session, list_sessions, session
+from agentbus.conversations import (
+    Ask,
+    Attachment,
+    Budget,
+    Fault,
+    Hosted,
+    Part,
+    ScriptedServer,
+    delete_session,
+    list_sessions,
+    session,
+)
 from agentbus.conversations.hosting._history import NativeHistory
 from agentbus.conversations.hosting._langgraph_checkpointer import SessionCheckpointer
 from agentbus.conversations.sessions import read_session
@@ -29,7 +40,7 @@ from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
-from .frameworks import say
+from .frameworks import client_of, model_of, say
 
 URL = "memory://graphs"
 
@@ -187,6 +198,18 @@ async def test_a_graph_without_a_store_gets_one_that_sessions_and_processes_shar
     assert await say(node, "gin=" + "x" * 300) == "rum,gin"
 
 
+async def test_concurrent_writes_to_the_store_keep_its_limit_and_filters_work(node):
+    async def fill(state, runtime):
+        puts = [runtime.store.aput(("a",), str(number), {"odd": number % 2}) for number in range(8)]
+        await asyncio.gather(*puts, return_exceptions=True)
+        found = [await runtime.store.asearch(("a",), filter={"odd": odd}) for odd in (0, 1)]
+        item = await runtime.store.aget(("a",), (found[0] + found[1])[0].key)
+        return answer(f"{sum(map(len, found))} {item.namespace} {await runtime.store.alist_namespaces()}")
+
+    await host(node, chain(fill), Small)
+    assert await say(node, "fill") == "3 ('a',) [('a',)]"
+
+
 async def test_a_graphs_own_store_stays(node):
     await host(node, chain(remember, store=(store := InMemoryStore())))
     await say(node, "tea=green")
@@ -220,6 +243,13 @@ async def test_the_image_of_a_paused_subgraph_does_not_count_against_the_limit(n
     )
     await say(node, "look", attachments=[Attachment(media_type="image/png", data=b"x" * 50_000)])
     assert await say(node, "yes") == "True"
+
+
+async def test_a_client_that_does_not_stream_can_answer_an_interrupt_with_its_history(node):
+    await host(node, chain(chat, book))
+    assert await request(node, "book", history=Ask.History()) == "Which city?"
+    messages = [Ask.Message(role="user", text="book"), Ask.Message(role="assistant", text="Which city?")]
+    assert await request(node, "Oslo", history=Ask.History(messages=messages)) == '{"ask":"nights"}'
 
 
 async def test_a_breakpoint_ends_the_turn_and_the_next_ask_updates_the_state(node):
@@ -271,6 +301,23 @@ async def test_a_durable_graph_continues_from_its_last_checkpoint(node, own):
     await host(node, graph, durable=True, own_checkpointer=own)
     assert (await turn, calls) == ("I see 2", ["quick", "slow", "slow"])
     assert await request(node, "again") == "I see 5"
+
+
+async def test_synchronous_nodes_are_shortened_and_only_a_cut_answer_is_an_error(node):
+    def script(messages, tools):
+        return ["A note", Fault(finish="length")] if messages[-1]["content"] == "note" else f"{len(messages)} messages"
+
+    async with ScriptedServer(script, context=1000) as server, client_of(server.url) as client:
+        model = model_of("langgraph", client)
+
+        def reply(state):
+            return {"messages": [model.invoke(state["messages"])]}
+
+        def summarize(state):
+            return {"note": model.invoke("note").text}
+
+        await host(node, chain(reply, summarize, state=Noted))
+        assert [await request(node, "word " * 300) for _ in range(4)] == [f"{n} messages" for n in (1, 3, 5, 3)]
 
 
 class Noted(MessagesState):

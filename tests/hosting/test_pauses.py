@@ -11,6 +11,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 
 from agentbus import Node
 from agentbus.conversations import Ask, Hosted, Part, ScriptedServer
+from agentbus.conversations.sessions import read_session
 from agentbus.errors import AgentBusError
 from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, waiting
@@ -28,7 +29,10 @@ def script(messages, tools):
         return " / ".join(each["content"] for each in messages if each["role"] == "tool")
     if not last["content"].startswith("pay"):
         return "fine"
-    return [{"name": "pay", "arguments": {"cents": int(word)}} for word in last["content"].split()[1:]]
+    return [
+        {"name": "pay", "arguments": {"cents": int(word)}} if word.isdigit() else {"name": word, "arguments": {}}
+        for word in last["content"].split()[1:]
+    ]
 
 
 class World:
@@ -41,14 +45,22 @@ class World:
             self.paid.append(cents)
             return f"paid {cents}"
 
+        async def look() -> str:
+            """Needs no approval."""
+            self.paid.append("look")
+            return "looked"
+
         model = model_of(self.framework, self.client)
         if self.framework == "pydantic-ai":
-            tools = [pydantic_ai.Tool(pay, requires_approval=True)]
+            tools = [pydantic_ai.Tool(pay, requires_approval=True), look]
             return pydantic_ai.Agent(model, tools=tools, output_type=[str, pydantic_ai.DeferredToolRequests])
         if self.framework == "openai-agents":
-            return agents.Agent(name="any", model=model, tools=[agents.function_tool(pay, needs_approval=True)])
+            tools = [agents.function_tool(pay, needs_approval=True), agents.function_tool(look)]
+            return agents.Agent(name="any", model=model, tools=tools)
         mode = "per_call" if self.framework == "langgraph per call" else "batched"
-        graph = create_agent(model, [pay], middleware=[HumanInTheLoopMiddleware({"pay": True}, interrupt_mode=mode)])
+        graph = create_agent(
+            model, [pay, look], middleware=[HumanInTheLoopMiddleware({"pay": True}, interrupt_mode=mode)]
+        )
         if self.framework == "langgraph subgraph":
             return StateGraph(MessagesState).add_node("inner", graph).add_edge(START, "inner").compile()
         return graph
@@ -77,6 +89,9 @@ class World:
             await asked.acquire()
             assert not task.done(), task.result()
         return task
+
+    async def stored(self):
+        return await read_session(self.node.transport, self.node.subjects.realm, "support", "anna")
 
     async def sign(self, cents, approved=True):
         found = []
@@ -118,6 +133,31 @@ async def test_a_repeated_ask_continues_the_stored_pause_in_a_new_process(world)
         await world.sign(500)
         assert (await turn, world.paid, len(world.server.requests)) == ("paid 500", [500], 3)
     assert [each["role"] for each in world.server.requests[-1]["messages"]] == ["user", "assistant"] * 2 + ["tool"]
+
+
+@every_pause
+async def test_an_answer_for_one_of_two_calls_survives_a_restart(world):
+    async with world.process():
+        turn = await world.paused("pay 500 700", 2)
+        await world.sign(700)
+        while '"decided": {}' in (await world.stored())[-1].native:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        turn.cancel()
+    async with world.process():
+        turn = await world.paused("pay 500 700")
+        await world.sign(500)
+        assert (await turn, sorted(world.paid)) == ("paid 500 / paid 700", [500, 700])
+
+
+@every_pause
+async def test_a_call_beside_the_paused_one_runs_once(world):
+    async with world.process():
+        (await world.paused("pay 500 look")).cancel()
+    async with world.process():
+        turn = await world.paused("pay 500 look")
+        await world.sign(500)
+        assert sorted((await turn).split(" / ")) == ["looked", "paid 500"]
+        assert sorted(map(str, world.paid)) == ["500", "look"]
 
 
 @every_pause

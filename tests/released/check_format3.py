@@ -63,6 +63,11 @@ def records_of(capsys):
     return run
 
 
+async def test_a_hosted_graph_continues_with_its_state(written):
+    async with Node(written.url, realm="hosting", agents=[format3.collecting_graph()]) as node:
+        assert await format3.say(node, "second", "collector") == "first second"
+
+
 @pytest.mark.parametrize("framework", format3.FRAMEWORKS)
 async def test_a_hosted_session_continues_with_its_whole_history(written, framework):
     received = []

@@ -100,7 +100,23 @@ async def hosting(url, framework, *script):
             yield node
 
 
+def collecting_graph():
+    """Return a graph whose state has a field besides its messages."""
+    from langgraph.graph import START, MessagesState, StateGraph
+
+    class State(MessagesState):
+        words: list[str]
+
+    def collect(state):
+        words = [*state.get("words", []), state["messages"][-1].text]
+        return {"words": words, "messages": [("assistant", " ".join(words))]}
+
+    return Hosted(StateGraph(State).add_node(collect).add_edge(START, "collect").compile(), name="collector")
+
+
 async def store_sessions(url):
+    async with Node(url, realm="hosting", agents=[collecting_graph()]) as node:
+        assert await say(node, "first", "collector") == "first"
     for framework in FRAMEWORKS:
         async with hosting(url, framework) as node:
             assert await say(node, 'price {"item": "tea"}', framework) == "The tool said: 250"

@@ -71,6 +71,8 @@ class NativeHistory:
         images: The images that messages may contain, with their data.
         pinned: The exchange that carries the client's system messages. It precedes the history in each turn.
         progress: JSON values that are stored with the history, and tell the next turn where a run has stopped.
+        output: The answer of a turn whose messages do not end with it. It is stored for display, and so that a client's
+            history can be compared with the session.
         outgrown: The questions of the turns that no longer fit into the model's context.
     """
 
@@ -80,6 +82,7 @@ class NativeHistory:
         self.images: list[Image] = []
         self.pinned = [each for each in session.said if each.pinned]
         self.progress: dict[str, Any] = {}
+        self.output = ""
         self.outgrown: Counter[str] = Counter()
         self._framework = framework
         self._format = form
@@ -141,6 +144,8 @@ class NativeHistory:
         unplaced, known = list(self.images), {each.native: each for each in self.session.said}
         pairs = zip(views, messages, strict=True)
         said = [self._stored(view, unplaced, message=each.value) for view, each in pairs if not view.pinned]
+        if self.output:
+            said.append(self._stored(Said("assistant", self.output), [], turn=self.session.ctx.message_id))
         if state is not None:
             said.append(self._stored(Said("system", "(the state of the agent)"), unplaced, state=state))
         said = await self._within_limit(

@@ -105,6 +105,8 @@ class GraphRun:
                 state = await self._run(before)
             output = await self._output(state)
             self._note(paused=_id_of(state) if state.next else "", answer=output if _is_open(state) else "")
+            last = [each.text for each in messages_in(state.values)[-1:] if each.type == "ai"]
+            self._history.output = "" if last == [output] else output
             await self._store(finished=not state.next)
         except BaseException as error:
             await self._turn._after_failure(error, partial(self._store_failure, before, error))
@@ -129,6 +131,7 @@ class GraphRun:
             given = await self._approved(state)
         else:
             given = await self._question(state)
+        progress.pop("pause", None)
         if self._turn.durable and progress.get("turn") != me:
             progress |= {"turn": me, "start": at}
             await (self._history.store_progress() if self._saver is None else self._store())

@@ -33,6 +33,8 @@ from ._request_fitting import RequestFitter
 from ._turn import HostedTurn
 
 ITEMS = TypeAdapter(list[dict[str, Any]])
+PREAMBLE = ("response.created", "response.queued", "response.in_progress", "response.failed", "error")
+"""The events that can precede a refusal, which the Responses API sends within the stream."""
 
 
 def _view(item: dict[str, Any]) -> Said:
@@ -135,13 +137,22 @@ class ForwardingModel(Model):
         async with self._call(model, named) as call:
             fitter, answer = self._fitter(named, call), _Answer()
 
-            async def attempt(items: Sequence[Any]) -> tuple[AsyncGenerator[Any, None], Any]:
+            async def attempt(items: Sequence[Any]) -> tuple[AsyncGenerator[Any, None], list[Any]]:
                 _answer.set(answer)
                 stream = cast("AsyncGenerator[Any, None]", model.stream_response(**self._limited(named, call, items)))
-                return stream, await anext(stream, None)
+                first = [await anext(stream, None)]
+                while first[-1] is not None and first[-1].type in PREAMBLE:
+                    first.append(await anext(stream, None))
+                return stream, first
 
-            stream, event = await fitter.send(attempt)
+            try:
+                stream, (*preamble, event) = await fitter.send(attempt)
+            except Exception as error:
+                call._billed(answer.usage or {})
+                raise call._incomplete(answer.finish, "") or error  # noqa: B904
             async with aclosing(stream):
+                for each in preamble:
+                    yield each
                 while event is not None:
                     self._inspect(event, call, answer, is_outer=is_outer)
                     items = getattr(getattr(event, "response", None), "output", None) or [getattr(event, "item", None)]

@@ -90,6 +90,7 @@ class ScriptedAnswer:
         self._usage: Usage | Mapping[str, Any] | None = None
         self._text: list[str] = []
         self._calls: list[Form] = []
+        self._role: Form = {"role": "assistant"}  # for the first chunk, unless the script supplies it
 
     def deltas(self, piece: object) -> Iterator[Form]:
         """Yield a string word by word, or a tool call in three deltas. Raises `ConfigurationError`."""
@@ -102,6 +103,7 @@ class ScriptedAnswer:
         elif isinstance(piece, Chunk):
             self._usage = self._usage if piece.usage is None else piece.usage
             if piece.delta is not None:
+                self._role = {}
                 self._calls += piece.delta.get("tool_calls") or ()
                 yield dict(piece.delta)
         else:
@@ -116,7 +118,7 @@ class ScriptedAnswer:
                 yield {"tool_calls": [{"index": index, "function": {"arguments": part}}]}
 
     def chunk(self, delta: Form, finish: str | None = None) -> Form:
-        choice = {"index": 0, "delta": delta, "finish_reason": finish}
+        choice, self._role = {"index": 0, "delta": self._role | delta, "finish_reason": finish}, {}
         return {**self._head, "object": "chat.completion.chunk", "choices": [choice]}
 
     def last(self) -> Form:
