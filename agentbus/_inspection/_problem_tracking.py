@@ -100,7 +100,7 @@ class ProblemTracker:
             if key not in hidden and (root not in hidden or each.kind == "lost"):
                 cause = "" if root == key or root in hidden else root
                 listed.append(replace(each, cause=cause, since_s=each.since_s or self._first[key][0]))
-        return sorted(listed, key=lambda each: (not each.definition.severe, -each.since_s))
+        return sorted(listed, key=lambda each: (each.kind != "broker", not each.definition.severe, -each.since_s))
 
 
 def _root(key: str, problems: Mapping[str, Problem]) -> str:

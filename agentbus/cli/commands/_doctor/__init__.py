@@ -200,7 +200,7 @@ async def _check_broker(
     for error, parts in broker.blind_spots().items():
         if broker.denied:
             yield _not_permitted(parts, "the JetStream API", realm_folder=bool(arguments.folder))
-        else:
+        elif link.transport.clustered:  # `_check_streams` reports a single server without JetStream.
             yield Diagnosis("server", f"{parts} could not be checked. {error}", "Read the servers' logs.")
     state = broker.cluster
     for stream in state.underreplicated:

@@ -12,6 +12,8 @@ function size(bytes) {
 }
 
 const count = (value) => (value == null ? "unknown" : number(value));
+/** A server without a name goes by its long random id. */
+const serverName = (name) => (/^N[A-Z2-7]{55}$/.test(name) ? `${name.slice(0, 8)}…` : name);
 const spaced = (items) => items.flatMap((item) => [item, " "]);
 
 const durable = (row) => [
@@ -23,7 +25,7 @@ const durable = (row) => [
 ];
 
 const server = (row) => [
-  h("strong", row.name),
+  h("strong", serverName(row.name)),
   badge(row.healthy ? "up" : row.online ? "replicas offline" : "down", row.healthy ? "good" : "bad"),
   row.host || "–",
   row.version || "–",
@@ -45,7 +47,7 @@ const singleton = (row) => [
 
 const stream = (row) => [
   h("strong", row.name),
-  row.leader || badge("unavailable", "bad"),
+  serverName(row.leader) || badge("unavailable", "bad"),
   [number(row.replicas), row.offline.length > 0 && [" ", badge(`${row.offline.length} offline`, "bad")]],
   number(row.lag),
   number(row.messages),
