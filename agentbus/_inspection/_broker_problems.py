@@ -70,8 +70,8 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
     cluster = broker.cluster
     offline = [server for server in cluster.servers if server.name in cluster.offline]
     for server in offline:
-        title = f"Server {server} runs, but its replicas are offline" if server.online else f"Server {server} is down"
-        yield Problem(key=f"server/{server.name}", title=title, view=VIEW)
+        error = "It has answered, but its replicas do not. Its disk may be full." if server.online else ""
+        yield Problem(key=f"server/{server.name}", title=f"Server {server} is offline", error=error, view=VIEW)
     if leaderless := [stream.name for stream in cluster.streams if not stream.leader]:
         yield Problem(
             key="unavailable/",

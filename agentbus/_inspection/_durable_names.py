@@ -184,14 +184,20 @@ class DurableNames:
         ]
 
     async def _count_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> int:
-        """Count the events after a position. Only a consumer can do that, so a temporary consumer is created."""
+        """Count the events after a position. Only a consumer can do that, so a temporary consumer is created.
+
+        If the broker refuses that consumer, the result is the lower bound 1.
+        """
         if sequence >= log["state"]["last_seq"] or await self._fetch(filters, sequence) is None:
             return 0
         consumer = f"{self._log}.{secrets.token_hex(8)}"
         start = {"deliver_policy": "by_start_sequence", "opt_start_seq": sequence + 1, "filter_subjects": filters}
         config = {**start, "ack_policy": "explicit", "num_replicas": 1, "mem_storage": True}
         request = {"stream_name": self._log, "config": config}
-        created = await call_jetstream(self._link, f"CONSUMER.CREATE.{consumer}", request, self._timeout_s)
+        try:
+            created = await call_jetstream(self._link, f"CONSUMER.CREATE.{consumer}", request, self._timeout_s)
+        except ApiError:  # The stream may have reached its limit of consumers.
+            return 1
         with suppress(StorageFailed):  # The server also deletes an unused consumer by itself.
             await call_jetstream(self._link, f"CONSUMER.DELETE.{consumer}", {}, self._timeout_s)
         return created["num_pending"]

@@ -194,6 +194,9 @@ async def cost(folder: Path) -> None:
     """Each durable name has its two consumers, and a backlog that starts at another event."""
     async with Cluster(1) as cluster, Node(cluster.url) as node:
         link, log = CommandConnection(node.transport, "bench", "default"), "agentbus_default_log"
+        await node.streams.ensure()
+        stream = (await call_jetstream(link, f"STREAM.INFO.{log}", {}, 30))["config"]
+        await call_jetstream(link, f"STREAM.UPDATE.{log}", stream | {"max_consumers": 3 * NAMES}, 30)
         for number in range(NAMES):
             await node.publish(Order(number=number), durable=True)
             for suffix, kind in (("", "incidents-Order"), ("--returned", "agentbus-wire-v1-ReturnedEvent")):

@@ -17,7 +17,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from agentbus import Agent, Node, Refused
-from agentbus._inspection._discovery import Service
+from agentbus._inspection._discovery import BehaviorTotals, Service
+from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus._web import WebServer, web_app
 from agentbus.demos._temporary_realm import secured
 from agentbus.errors import ConfigurationError
@@ -337,6 +338,16 @@ def test_backlog_is_a_problem_only_while_it_grows(waiting, grows):
         fleet.observe(members, (), 6.0 * at + 1)
     trend = fleet.queues["durable", "d"]
     assert (trend.waiting, trend.grows(fleet.at_s)) == (waiting[-1], grows)
+
+
+@pytest.mark.parametrize(("finished", "text"), [(0, "almost no work for 12 s"), (12, "a.bill has taken 500 ms")])
+def test_backlog_is_explained_by_recent_work_and_not_by_the_mean_since_the_start(finished, text):
+    fleet = Fleet()
+    for at in range(4):
+        counters = {"bill": BehaviorTotals(10**6 + at * finished, 0, 0, 0, 1000 + at * finished / 2, "")}
+        fleet.observe([Service(id="x", name="a", durables={"d": Backlog(20 * at, 0)}, counters=counters)], (), 6.0 * at + 1)
+    (problem,) = agent_problems(fleet, HistoryIndex(), {}, fleet.at_s)
+    assert text in problem.error
 
 
 def test_memory_stays_level_while_agents_come_and_go():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ..._inspection._problem_tracking import Problem
-from ._fleet import MIN_BACKLOG, TREND_S, Fleet
+from ._fleet import MIN_BACKLOG, TREND_S, Fleet, QueueTrend
 from ._history_index import QUIET_S, HistoryIndex, error_of
 
 RETRIES = 3
@@ -19,6 +19,8 @@ _TITLES = {
     "dropped": "{agent} drops messages",
 }
 """The title for each kind of series."""
+_SAVES = ("save_when_due", "save_at_the_end")
+"""The behaviors of `CheckpointedAgent`, whose names mean nothing to its user."""
 
 
 def agent_problems(
@@ -87,10 +89,13 @@ def _failures(history: HistoryIndex, now_s: float) -> Iterator[Problem]:
             "restart": (given_up, f"failure/{agent}/{latest.behavior}"),
             "dropped": (f"backlog/mailbox/{agent}", f"restart/{agent}/"),
         }
-        if kind in _TITLES and series.count > 0:
+        saving = kind == "failure" and place in _SAVES
+        # The last save of a singleton times out in each outage of the broker, and its successor loses nothing.
+        if kind in _TITLES and series.count > 0 and not (saving and latest.error_type == "TimeoutError"):
+            title = "{agent} cannot save its checkpoint" if saving else _TITLES[kind]
             yield Problem(
                 key=f"{kind}/{agent}/{place}",
-                title=_TITLES[kind].format(agent=agent[:200], place=place[:200]).replace(". fails", " fails"),
+                title=title.format(agent=agent[:200], place=place[:200]).replace(". fails", " fails"),
                 since_s=series.since_s,
                 count=series.count,
                 error=error_of(latest),
@@ -133,17 +138,16 @@ def _queues(
                 title=f"The backlog of {name} grows",
                 since_s=trend.since_s,
                 count=trend.waiting,
-                error=_slowest_handler(fleet, trend.agent),
+                error=_slowest_handler(trend, measured_s - trend.since_s),
                 agent=trend.agent,
                 view=view,
                 causes=(*causes, f"checkpoint/{trend.agent}", f"backlog/mailbox/{trend.agent}"),
             )
 
 
-def _slowest_handler(fleet: Fleet, agent: str) -> str:
-    """Describe the behavior in which an agent has spent most of its time."""
-    behaviors = [each for service in fleet.named(agent) for each in service.counters.items()]
-    name, counters = max(behaviors, key=lambda each: each[1].busy_s, default=("", None))
-    if counters is None or not (done := counters.handled + counters.failed):
-        return f"{agent} has not finished any message."
-    return f"{agent}.{name} takes {counters.busy_s / done * 1000:,.0f} ms for a message, on average since its start."
+def _slowest_handler(trend: QueueTrend, elapsed_s: float) -> str:
+    """Describe where the agent's time has gone while its backlog has grown. Only finished handlers report their time."""
+    name, (count, busy_s) = max(trend.work.items(), key=lambda each: each[1][1], default=("", (0, 0.0)))
+    if not count or busy_s < elapsed_s / 10:
+        return f"The handlers of {trend.agent} have finished almost no work for {elapsed_s:.0f} s. One of them may hang."
+    return f"{trend.agent}.{name} has taken {busy_s / count * 1000:,.0f} ms for each message while the backlog has grown."

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
@@ -33,6 +33,7 @@ class QueueTrend:
         since_s: When the queue was last empty or shrinking.
         rises: How often it has reached a new `peak` since then.
         retrying_since_s: Since when events have been retried in every round, or None.
+        work: The messages that each behavior of the agent has finished since `since_s`, and the seconds that they took.
     """
 
     agent: str
@@ -42,6 +43,14 @@ class QueueTrend:
     waiting: int = 0
     retrying: int = 0
     retrying_since_s: float | None = None
+    work: dict[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]])
+
+    def add_work(self, before: Service, after: Service) -> None:
+        for name, new in after.counters.items():
+            if (old := before.counters.get(name)) is not None:
+                count, busy_s = self.work.get(name, (0, 0.0))
+                count += max(0, new.handled + new.failed - old.handled - old.failed)
+                self.work[name] = count, busy_s + max(0.0, new.busy_s - old.busy_s)
 
     def observe(self, backlog: Backlog, now_s: float) -> None:
         self.waiting, self.retrying = backlog.waiting, backlog.retrying
@@ -94,8 +103,9 @@ class Fleet:
             self._sample(services, self.at_s, now_s)
         if self.at_s is None or not 0 < now_s - self.at_s <= GAP_S:
             self.rates, self.cpu, self.queues = {}, {}, {}
-        before, self.at_s, self.services = self.services.values(), now_s, {service.id: service for service in services}
-        self._follow_queues(now_s)
+        previous, self.at_s, self.services = self.services, now_s, {service.id: service for service in services}
+        before = previous.values()
+        self._follow_queues(previous, now_s)
         self.silent = {
             node: self.silent.get(node) or Silence(now_s, [each.name for each in before if each.node == node[0]])
             for node in set(expected) - self.nodes()
@@ -134,7 +144,7 @@ class Fleet:
             if len(absent) - place > MAX_ABSENT or self.samples[name].last_s < now_s - HOUR_S:
                 del self.samples[name]
 
-    def _follow_queues(self, now_s: float) -> None:
+    def _follow_queues(self, previous: dict[str, Service], now_s: float) -> None:
         found: dict[tuple[str, str], tuple[str, Backlog]] = {}
         queued = Counter[str]()
         for service in self.services.values():
@@ -149,7 +159,13 @@ class Fleet:
             for key, (agent, backlog) in found.items()
         }
         for key, (_, backlog) in found.items():
-            self.queues[key].observe(backlog, now_s)
+            trend = self.queues[key]
+            trend.observe(backlog, now_s)
+            if trend.since_s == now_s or not trend.rises:
+                trend.work = {}
+                continue
+            for service in self.named(trend.agent):
+                trend.add_work(previous.get(service.id, service), service)
 
 
 def _busy_s(service: Service) -> float:

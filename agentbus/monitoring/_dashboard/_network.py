@@ -77,7 +77,7 @@ class NetworkFacts:
         errors: Why a source could not be read, by source.
         notices: Which sources are never read, and why.
         durable_behaviors: The agent and behavior of each durable name whose events are being retried.
-        after_poll: Called after each poll of a source.
+        after_poll: Called after each poll of the agents or the broker.
     """
 
     def __init__(self, node: Node, identity: Identity | None) -> None:
@@ -178,7 +178,8 @@ class NetworkFacts:
             if self.node.transport.connected:
                 await self._attempt(source, read)
             self._fresh[source].set()
-            self.after_poll()
+            if source in ("Agents", "Broker"):
+                self.after_poll()
             took_s = self._loop.time() - began
             if source == "Agents":
                 await asyncio.sleep(max(0.2, period_s * max(1.0, len(self.fleet.services) / 1000) - took_s))
