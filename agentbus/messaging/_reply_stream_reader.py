@@ -16,11 +16,11 @@ from math import inf
 
 from google.protobuf.message import DecodeError
 
-from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
+from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ._port_requests import PATIENT, TIMED
 from ._request_call import RequestCall, Responder, resume
 from ._sending_port import Port
-from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error
+from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error, is_rejected
 
 WINDOW = 64
 """The initial window, in units of cost. A slow reader stays at this value."""
@@ -187,6 +187,7 @@ class StreamingCall(RequestCall):
             return
         if kind == FAILURE_TYPE:
             if not resume(self, flow, error := as_error(payload)):
+                self.not_started = isinstance(error, Busy) and is_rejected(payload)
                 self._over(flow, error)
             return
         self.reading.put((flow, kind, payload))

@@ -133,13 +133,22 @@ def instead(given: object) -> str:
 STANDBY_TYPE: str = StandbyQuery.DESCRIPTOR.full_name
 
 
-class NotStarted(Busy):
+class Rejected(Busy):
+    """A request was refused before its handler started. The caller receives a plain `Busy`."""
+
+
+class NotStarted(Rejected):
     """A singleton's term has ended before the request's handler started. The caller receives a plain `Busy`."""
 
 
 def is_not_started(failure: bytes) -> bool:
     """Return whether a valid serialized `Failure` was made from `NotStarted`."""
     return Failure.FromString(failure).not_started
+
+
+def is_rejected(failure: bytes) -> bool:
+    """Return whether a valid serialized `Failure` was made from `Rejected`, and not from a handler's own `Busy`."""
+    return Failure.FromString(failure).error_type in (Rejected.__name__, NotStarted.__name__)
 
 
 def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:

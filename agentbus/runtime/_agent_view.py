@@ -20,6 +20,7 @@ from ..approvals import ApprovalDesk
 from ..content._public_api import Content
 from ..errors import Busy
 from ..messaging._sending_port import Port
+from ..messaging._serialization import Rejected
 from ..observability._counters import ActivityTracker, NodeStatistics
 from ..peers import Electorate, PeerView
 from ._approval_worker import ApprovalWorker
@@ -95,7 +96,7 @@ class AgentHost(ABC):
         """See `AgentView.superseded`."""
 
     def refusal(self, text: str) -> Busy:
-        return Busy(text)
+        return Rejected(text)
 
     @property
     def fencing_token(self) -> int | None:

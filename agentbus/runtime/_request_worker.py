@@ -22,7 +22,7 @@ from ..limits import Bucket
 from ..messaging._accepted_request_tracking import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
 from ..messaging._sending_port import Port
-from ..messaging._serialization import full_name
+from ..messaging._serialization import Rejected, full_name
 from ..observability._log_fields import HANDLED
 from ._behavior_worker import SLICE_S, BehaviorWorker, answer
 from ._keyed_queue import Taken
@@ -307,7 +307,7 @@ class RequestWorker(BehaviorWorker):
         told = bucket.answers(len(places))
         for index in places[:told] if told else ():
             text = f"more than {bucket.rate.per_s:g} a second from one sender: try again in {bucket.retry_s():.3g} s"
-            answer(self.host, inbound, index, Busy(f"{self.host.name}.{self.spec.name}: {text}"))
+            answer(self.host, inbound, index, Rejected(f"{self.host.name}.{self.spec.name}: {text}"))
 
     def reject(self, inbound: Inbound, places: range, why: str) -> None:
         super().reject(inbound, places, why)

@@ -71,7 +71,7 @@ class SingletonRunner(AgentRunner):
         await self._lease.wait_until_confirmed()  # The end of the term cancels this wait.
 
     def refusal(self, text: str) -> Busy:
-        return Busy(text) if self.state == "running" else NotStarted(text)
+        return super().refusal(text) if self.state == "running" else NotStarted(text)
 
     # -- starting a term -------------------------------------------------------------------------------------------
 

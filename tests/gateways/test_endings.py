@@ -178,3 +178,15 @@ async def test_cut_response_in_http_1_0_does_not_look_complete():
         rest = (await asyncio.gather(reader.read(), return_exceptions=True))[0]
         writer.close()
     assert isinstance(rest, ConnectionResetError) or b'"error"' in rest
+
+
+async def test_request_that_a_stopping_agent_refuses_invites_a_retry():
+    async with office() as (site, door):
+        running = asyncio.create_task(door.post("http", "wait"))
+        await site.clerk.waiting.wait()
+        queued = asyncio.create_task(door.post("http", "one"))
+        while not site.node.cells["clerk"].waiting:
+            await door.http.get("/healthz")
+        await site.node.remove("clerk")
+        endings = [(each.status_code, each.headers["x-should-retry"]) for each in (await running, await queued)]
+    assert endings == [(500, "false"), (429, "true")]
