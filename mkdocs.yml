@@ -66,6 +66,11 @@ nav:
           - guides/turns.md
       - Integrations:
           - guides/gateways.md
+          - guides/gateway-mcp.md
+          - guides/gateway-clients.md
+          - guides/gateway-oauth.md
+          - guides/gateway-retries.md
+          - guides/gateway-proxy.md
           - guides/a2a.md
           - guides/fastapi.md
           - guides/clients.md

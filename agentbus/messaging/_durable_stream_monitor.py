@@ -20,6 +20,8 @@ from ._loss_detection import Loss, LossDetector
 
 LOOK_S = 10.0
 """Seconds between two checks."""
+FIRST_CHECK_S = 2.0
+"""Seconds for which the first check may delay a subscriber, for example one that may not read single events."""
 NEARLY_FULL, CALM = 0.8, 0.7
 """A warning is logged above the first fraction of a limit. It can repeat after usage has fallen below the second."""
 _DAY_S = 86400
@@ -73,8 +75,9 @@ class StreamMonitor:
         detector.subscribe(received)
         if isinstance(self._wire, Inspecting):
             try:
-                await self._look_at(await self._wire.stream_state(spec.stream), spec.name)
-            except AgentBusError as error:
+                async with asyncio.timeout(FIRST_CHECK_S):
+                    await self._look_at(await self._wire.stream_state(spec.stream), spec.name)
+            except (AgentBusError, TimeoutError) as error:
                 self._log.debug("a consumer could not be checked", consumer=spec.name, error=str(error))
         return detector
 
