@@ -61,7 +61,12 @@ nav:
           - guides/command-line.md
       - Language models:
           - guides/conversations.md
+          - guides/chat-history.md
           - guides/hosted-agents.md
+          - guides/hosted-graphs.md
+          - guides/hosted-approvals.md
+          - guides/hosted-budgets.md
+          - guides/hosted-adapters.md
           - guides/team.md
           - guides/turns.md
       - Integrations:
@@ -72,6 +77,7 @@ nav:
           - guides/gateway-retries.md
           - guides/gateway-proxy.md
           - guides/a2a.md
+          - guides/external-servers.md
           - guides/fastapi.md
           - guides/clients.md
       - Data and learning:
