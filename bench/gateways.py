@@ -73,9 +73,9 @@ def serve_alone(port: int) -> None:
 
 
 @asynccontextmanager
-async def started(*words: object) -> AsyncGenerator[int, None]:
+async def started(*words: object, cwd: Path | None = None) -> AsyncGenerator[int, None]:
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", *map(str, words), stdout=asyncio.subprocess.DEVNULL
+        sys.executable, "-m", *map(str, words), stdout=asyncio.subprocess.DEVNULL, cwd=cwd
     )
     try:
         yield process.pid
@@ -203,9 +203,9 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["agent"]:
+    if sys.argv[1:2] == ["agent"]:
         logging.basicConfig(level=logging.WARNING)
-        run(Stall(), url=BROKER)
+        run(Stall(), url=sys.argv[2] if sys.argv[2:] else BROKER)
     elif sys.argv[1:2] == ["alone"]:
         serve_alone(int(sys.argv[2]))
     else:
