@@ -26,6 +26,11 @@ def handled(ctx: Context, kind: type[M]) -> M | None:
     return kind.FromString(parse_json(kind, payload).SerializeToString() if inbound.foreign == "json" else payload)
 
 
+def request_id(ctx: Context) -> str:
+    """Return an id that no other request has, and that stays the same when another process continues the turn."""
+    return ctx.event_id if isinstance(ctx, TurnContext) else ctx.message_id
+
+
 def user_of(ctx: Context) -> Ask.User:
     """Return the person for whom a handler or a tool runs, with the fields `issuer` and `subject`.
 

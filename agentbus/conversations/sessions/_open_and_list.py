@@ -107,7 +107,7 @@ async def _session(
     has_history = ask.HasField("history")
     temporary = ask.history.temporary or (has_history and not name)
     if temporary and isinstance(ctx, TurnContext):  # A process that continues the turn must find the same session.
-        name = f"temporary {sha256(f'{ctx.message_id} {name}'.encode()).hexdigest()[:32]}"
+        name = f"temporary {sha256(f'{ctx.event_id} {name}'.encode()).hexdigest()[:32]}"
     elif not name:
         name, keep_s = f"{ctx.message_id} {ctx.rng.getrandbits(64):x}", ONCE_S
     name = check_session(name)

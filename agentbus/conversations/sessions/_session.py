@@ -14,6 +14,7 @@ from ...agents._handler_context import Context
 from ...errors import AgentBusError, StorageFull
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Said
+from .._handled_request import request_id
 from .._wire_messages import Ask
 from ._codec import decode, encode
 from ._history_store import HistoryStore, MemoryHistory
@@ -144,7 +145,7 @@ class Session:
     async def _follow(self, ask: Ask) -> None:
         """Apply the history and the system messages of a question. The next write stores the result."""
         archive, stored = self._archive, self._state.said
-        archive.request = self.ctx.message_id
+        archive.request = request_id(self.ctx)
         if archive.request and self._found.request == archive.request:
             return  # this request has opened the session before, perhaps in a process that has died
         pinned, own = pinned_messages(ask), [each for each in stored if not each.pinned]

@@ -131,6 +131,11 @@ class TurnContext(Context):
         return super().topic.rpartition(".")[2]
 
     @property
+    def event_id(self) -> str:
+        """The id of the event that delivers the turn. Unlike a turn id that a request chooses, it is never reused."""
+        return super().message_id
+
+    @property
     def request_bytes(self) -> bytes:
         """The serialized request."""
         return self._asked.request
