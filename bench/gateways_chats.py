@@ -22,10 +22,10 @@ from typing import Any
 
 import httpx
 from openai import AsyncOpenAI, OpenAIError
-from tests.interop.nginx import nginx
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Model, Part, tool
+from tests.interop.nginx import nginx
 
 from .broker import nats_server
 from .gateways import free_port, started
@@ -177,6 +177,7 @@ async def rolling_restarts(client: AsyncOpenAI, gateways: list[GatewayProcess], 
             await asyncio.sleep(2)
             await gateways[number % 2].stop()
             await gateways[number % 2].start()
+            print(f"restart {number + 1} of {RESTARTS}: {endings.total()} answers so far", file=sys.stderr)
         done.set()
     whole, cut, twice = endings.pop("whole", 0), endings.pop("cut", 0), sum(runs > 1 for runs in orders.values())
     print(
