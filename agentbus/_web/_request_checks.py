@@ -68,7 +68,12 @@ def web_app(
     """
     urls = [checked_public_url(url) for url in ([public_url] if isinstance(public_url, str) else public_url or ())]
     cors = Middleware(
-        CORSMiddleware, allow_origins, allow_methods=["*"], allow_headers=["*"], expose_headers=EXPOSED_HEADERS
+        CORSMiddleware,
+        allow_origins,
+        allow_methods=["*"],
+        allow_headers=["*"],
+        expose_headers=EXPOSED_HEADERS,
+        allow_private_network=True,
     )
     checks = [
         Middleware(_AddressCheck, routes, host, list(filter(None, urls)), allow_origins),
@@ -82,9 +87,10 @@ def web_app(
 
 
 def error_response(status: int, message: str, headers: Mapping[str, str] | None = None, kind: str = "") -> Response:
-    """Return an error as JSON, in the form that OpenAI's clients display."""
+    """Return the refusal of a request as JSON, in the form that OpenAI's clients display."""
     text = message.encode(errors="replace").decode()  # It may quote a lone surrogate from the request.
-    return JSONResponse({"error": {"message": text, "type": kind or "HttpError", "code": status}}, status, headers)
+    error = {"message": text, "type": kind or "HttpError", "code": status, "ending": "not_started"}
+    return JSONResponse({"error": error}, status, headers)
 
 
 def replay_body(body: bytes, receive: Receive) -> Receive:

@@ -29,6 +29,8 @@ from ..errors import ConfigurationError
 
 PROGRESS_BYTES = 1 << 16
 """The number of bytes that a client must send or receive within `patience_s`."""
+HEAD_BYTES = 1 << 16
+"""Room for the head of a request. An OAuth token that lists many groups exceeds the default of h11."""
 GRACE_S = 0.5
 """Seconds that responses may continue after `WebServer.stop`."""
 LEAVE_S = 1.0
@@ -79,6 +81,7 @@ class WebServer:
         self._config = Config(
             app, http="h11", ws="none", lifespan="off", interface="asgi3", log_config=None, proxy_headers=False
         )
+        self._config.h11_max_incomplete_event_size = HEAD_BYTES
         self._config.timeout_keep_alive = int(patience_s) + 1
         self._state = ServerState()
         self._transports: set[asyncio.Transport] = set()

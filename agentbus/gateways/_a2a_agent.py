@@ -122,7 +122,12 @@ class A2aAgent(Agent):
         remembers = bool(ask.session) and not ask.history.temporary
         key = f"{ctx.me}.contexts.{sha256(ask.session.encode()).hexdigest()[:40]}"
         entry = await get_confirmed(await self._storage(ctx), key) if remembers else None
-        message, task = _message(ask, a2a.Message.FromString(entry.value if entry else b"")), RemoteTask()
+        stored = a2a.Message.FromString(entry.value if entry else b"")
+        # A chat program's request for a title must not replace the chat.
+        single = ask.history.temporary or (
+            ask.HasField("history") and not ask.history.messages and CHAT in stored.metadata
+        )
+        message, task = _message(ask, stored), RemoteTask()
         refused = False
         try:
             async with aclosing(self._events(message, task, ctx)) as events:
@@ -134,9 +139,11 @@ class A2aAgent(Agent):
             refused = bool(message.task_id) and _refuses_task(error)
             raise _converted(error, ctx.me, started=bool(task.id)) from None
         finally:
-            if task.id and (not task.settled or (task.needs_input and ask.history.temporary)):
+            if task.id and (not task.settled or (task.needs_input and single)):
                 await self._cancel(task.id, ctx)
-            if remembers and (task.id or task.settled or refused):  # Otherwise a waiting task still waits.
+            if (
+                remembers and not single and (task.id or task.settled or refused)
+            ):  # Otherwise a waiting task still waits.
                 kept = _continuation(ask, message, task)
                 await (await self._storage(ctx)).put(key, kept.SerializeToString(), ttl_s=CONTEXT_S)
         task.raise_failure()

@@ -89,7 +89,7 @@ class _A2aEndpoint:
             if (agent := request.path_params["agent"]) not in client_of(request).agents:
                 await self._frontend.entry(request, agent)  # raises status 404
             await request.body()
-            response = await idempotent(self._frontend, request, agent, partial(self._respond, request))
+            response = await idempotent(self._frontend, request, agent, partial(self._respond, request), json_rpc=True)
             await response(scope, receive, send)
 
     async def _respond(self, request: Request) -> ASGIApp:

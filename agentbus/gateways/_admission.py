@@ -116,7 +116,7 @@ class Admission:
         if client.tokens is not None and not client.tokens.take(1, client.ctx.now()):
             wait_s = max(1, ceil(client.tokens.retry_s()))
             text = f"the client {client.name!r} has exceeded its rate. Try again in {wait_s} s"
-            raise HTTPException(429, text, {"Retry-After": str(wait_s)})
+            raise HTTPException(429, text, {"Retry-After": str(wait_s), "x-should-retry": "true"})
         return caller
 
     async def _user(self, request: HTTPConnection, token: str) -> Caller:

@@ -19,6 +19,13 @@ from ..errors import AgentBusError, HandlerFailed, Refused, TurnCancelled, said
 
 FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
 """The errors of models that the chat API regards as ordinary ends of an answer."""
+MODEL_SERVER_ERRORS = {
+    "ModelRefused": "the agent's model has refused the request, for example because the question is too long",
+    "ModelUnavailable": "the agent's model is not available",
+    "AnswerBroken": "the answer of the agent's model broke off",
+}
+"""Replacements for the texts that quote a model server's address and its response, which may name the account."""
+MCP_ENDING = "agentbus/ending"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +54,8 @@ class Ending:
     def message(self) -> str:
         assert self.error is not None
         text = said(self.error).encode(errors="replace").decode()  # It may quote a lone surrogate from the request.
+        if self._cause in MODEL_SERVER_ERRORS:
+            text = f"{self._cause}: {MODEL_SERVER_ERRORS[self._cause]}. The agent logs the details at the level info"
         if self.started and self.status >= 500:
             return f"{text.rstrip('.')}. The agent may have done part of the work, so check that before you repeat it"
         return text
@@ -86,7 +95,7 @@ class Ending:
             return mcp_types.CallToolResult(content=[mcp_types.TextContent(text=self.text)], is_error=False)
         texts = [f"{type(self.error).__name__}: {self.message}", self.text and f"The answer so far:\n{self.text}"]
         content: list[Any] = [mcp_types.TextContent(text=text) for text in texts if text]
-        return mcp_types.CallToolResult(content=content, is_error=True, _meta={"agentbus/ending": self.name})
+        return mcp_types.CallToolResult(content=content, is_error=True, _meta={MCP_ENDING: self.name})
 
     # -- A2A -----------------------------------------------------------------------------------------------------------
 

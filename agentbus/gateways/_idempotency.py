@@ -19,12 +19,15 @@ from hashlib import sha256
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
+from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from .._web import error_response
 from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, said
 from ..storage import Bucket, Delete, Entry
 from ._endings import Ending
 from ._frontend import Frontend, caller_of
+from ._json_rpc import RpcAttempt
 from ._responses import Keepalive, until_disconnected
 
 HEADER = "idempotency-key"
@@ -37,6 +40,10 @@ ABSENT_S = 600.0
 """Seconds for which a request continues after its client has disconnected, so that a repetition finds the answer."""
 RECORD_BYTES = 4096
 """Room for the part of a record that is not the body."""
+DIFFERENT = (
+    "this Idempotency-Key was used for a different request. Repeat that request unchanged, or use a new key if the "
+    "agent should run again"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,27 +78,38 @@ class _StoredResponse:
 Respond = Callable[[], Awaitable[ASGIApp]]
 
 
-async def idempotent(frontend: Frontend, request: Request, agent: str, respond: Respond) -> ASGIApp:
+async def idempotent(
+    frontend: Frontend, request: Request, agent: str, respond: Respond, *, json_rpc: bool = False
+) -> ASGIApp:
     """Return the response to a request. For all requests with one key, `respond` calls the agent at most once."""
     key = request.headers.get(HEADER)
     if key is None or request.method != "POST" or agent not in caller_of(request).client.agents:
         return await respond()
     if not 0 < len(key) <= LONGEST_KEY:
         raise HTTPException(400, f"an Idempotency-Key needs 1 to {LONGEST_KEY} characters. Use a random UUID")
-    body = await request.body()
+    body, attempt = await request.body(), None
     with suppress(ValueError):  # A client may order the fields differently in each attempt.
-        body = json.dumps(json.loads(body), sort_keys=True).encode()
+        parsed = json.loads(body)
+        attempt = RpcAttempt.take_from(parsed) if json_rpc else None
+        body = json.dumps(parsed, sort_keys=True).encode()
+    digest = sha256(json.dumps([key, attempt.step if attempt else ""]).encode()).hexdigest()[:32]
     target = json.dumps([request.scope["path"], request.headers.get(frontend.chat_header)]).encode()
-    place = f"{frontend.ctx.me}.keys.{caller_of(request).owner}.{agent}.{sha256(key.encode()).hexdigest()[:32]}"
-    return _KeyedRequest(frontend, request, place, _StoredResponse(sha256(target + body).hexdigest()), respond)
+    place = f"{frontend.ctx.me}.keys.{caller_of(request).owner}.{agent}.{digest}"
+    return _KeyedRequest(frontend, request, place, _StoredResponse(sha256(target + body).hexdigest()), respond, attempt)
 
 
 class _KeyedRequest:
     def __init__(
-        self, frontend: Frontend, request: Request, key: str, record: _StoredResponse, respond: Respond
+        self,
+        frontend: Frontend,
+        request: Request,
+        key: str,
+        record: _StoredResponse,
+        respond: Respond,
+        attempt: RpcAttempt | None,
     ) -> None:
         self._frontend, self._caller, self._respond = frontend, caller_of(request), respond
-        self._key, self._record = key, record
+        self._key, self._record, self._attempt = key, record, attempt
         self._sent: _StoredResponse | None = None  # The record whose status and headers a repetition has sent.
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -99,7 +117,11 @@ class _KeyedRequest:
             bucket, entry = await self._find()
             if entry is not None:
                 if _StoredResponse.decode(entry.value).fingerprint != self._record.fingerprint:
-                    raise HTTPException(422, "this Idempotency-Key was used for a different request. Use a new key")
+                    refusal = error_response(422, DIFFERENT)
+                    await Response(self._addressed(bytes(refusal.body)), 422, media_type=refusal.media_type)(
+                        scope, receive, send
+                    )
+                    return
                 if await self._repeat(bucket, entry, receive, send):
                     return
                 continue
@@ -213,14 +235,18 @@ class _KeyedRequest:
             await self._write(send, record, zlib.decompress(record.body), more=False)
         return True
 
+    def _addressed(self, body: bytes) -> bytes:
+        return self._attempt.addressed(body) if self._attempt else body
+
     async def _write(self, send: Send, record: _StoredResponse, body: bytes, *, more: bool) -> None:
+        body = self._addressed(body)
         if self._sent is None:
             self._sent = record
             headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in record.headers]
             headers = [each for each in headers if each[0] != b"content-length"] + [(b"idempotent-replayed", b"true")]
             await send({"type": "http.response.start", "status": record.status, "headers": headers})
         elif record.status != self._sent.status and "event-stream" in dict(self._sent.headers).get("content-type", ""):
-            body = b"event: error\ndata: %s\n\n" % body
+            body = b"%sdata: %s\n\n" % (b"" if self._attempt else b"event: error\n", body)
         await send({"type": "http.response.body", "body": body, "more_body": more})
 
 

@@ -93,7 +93,7 @@ class _McpEndpoint:
             match _parse(body):
                 case types.JSONRPCRequest(method="tools/call", params={"name": str(name)}):
                     if tool := await self._handlers.find(name):
-                        app = await idempotent(self._frontend, request, tool.agent, self._respond)
+                        app = await idempotent(self._frontend, request, tool.agent, self._respond, json_rpc=True)
                 case _:
                     pass
         await app(scope, receive, send)

@@ -10,15 +10,18 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 import mcp_types as types
+from jsonschema import Draft202012Validator
+from jsonschema.validators import validator_for
 from mcp.server import Server
 from mcp.server.context import ServerRequestContext
 from mcp.shared.exceptions import MCPError
+from referencing import Registry
 
 from .. import __version__
 from ..conversations import Ask, Part
@@ -27,7 +30,7 @@ from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch
 from ._calls import Call, Caller, CallFactory
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
-from ._endings import Ending
+from ._endings import MCP_ENDING, Ending
 from ._mcp_approvals import ApprovalPrompt, decide, find_prompt
 from ._mcp_names import ServedTool, ToolId, ToolNames
 from ._responses import Keepalive
@@ -54,12 +57,15 @@ class _OpenCall:
         offer, result = self.tool.offer, self.result
         if offer is None or result is None:
             return Ending(text="".join(self.texts)).mcp_result()
-        data = None if result.failed else structured_content(result, offer)
-        if data is None and offer.output_schema and not result.failed:
+        content: list[Any] = [types.TextContent(text=result.text)]
+        if result.failed:
+            ending = Ending(HandlerFailed(result.text), started=not result.not_called)
+            return types.CallToolResult(content=content, is_error=True, _meta={MCP_ENDING: ending.name})
+        data = structured_content(result, offer)
+        if offer.output_schema and not _conforms(data, offer.output_schema):
             error = HandlerFailed("the tool has run, but its result is not the object that its output schema describes")
             return self.answer.ending(error, result.text).mcp_result()
-        content: list[Any] = [types.TextContent(text=result.text)]
-        return types.CallToolResult(content=content, structured_content=data, is_error=result.failed)
+        return types.CallToolResult(content=content, structured_content=data, is_error=False)
 
     async def aclose(self) -> None:
         await self.answer.__aexit__(None, None, None)
@@ -241,6 +247,15 @@ class McpHandlers:
         except Refused:
             if await find_prompt(client.ctx, prompt.call.id, client.name):
                 raise  # Otherwise the question was settled meanwhile, and the agent's reply has the outcome.
+
+
+def _conforms(data: object, schema: Mapping[str, Any]) -> bool:
+    """The official client raises an error for a result that violates its schema, and drops the result's text."""
+    try:
+        kind: Any = validator_for(schema, Draft202012Validator)
+        return kind(schema, registry=Registry[Any]()).is_valid(data)  # With this registry, no URL is fetched.
+    except Exception:  # Another agent has offered the schema, which may be invalid in any way.
+        return False
 
 
 def _trace(request: McpRequest) -> str:

@@ -21,7 +21,8 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
-from ..conversations import Ask, Part
+from ..conversations import Ask, Attachment, Part
+from ..conversations.sessions._image_attachments import MOST, MOST_BYTES, media_type_of
 from ..errors import AgentBusError
 from ._calls import Call
 from ._clients_file import first_problem
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 COMPLETIONS_PATH = "/v1/chat/completions"
 COMPLETIONS_BYTES = 48 << 20
 """The largest request. It holds all images of the chat, in base64."""
+SYSTEM_ROLES = ("system", "developer")
+LEFT_OUT = "[An attachment was left out here, because its format is not supported.]"
 
 
 class _ImageUrl(BaseModel):
@@ -55,23 +58,41 @@ class _ContentPart(BaseModel):
             decoded = binascii.a2b_base64("".join(data.split()), strict_mode=True)
         except ValueError:
             raise HTTPException(400, "the data of an image is not valid base64. Encode the image again") from None
-        return {"media_type": head[len("data:") :].partition(";")[0], "data": decoded}
+        kind = media_type_of(Attachment(media_type=head[len("data:") :], data=decoded))
+        return {"media_type": kind, "data": decoded}
 
 
 class _ChatMessage(BaseModel):
     role: Literal["system", "developer", "user", "assistant", "tool", "function"]
     content: str | list[_ContentPart] | None = None
 
-    def read(self) -> tuple[str, list[dict[str, Any]]]:
-        """Return the text and the images."""
+    def read(self, *, strict: bool = False) -> tuple[str, list[dict[str, Any]]]:
+        """Return the text and the images. Any other part is refused if `strict` is set, and otherwise becomes a note.
+
+        A chat program keeps a message that was refused, so refusing it in the history would end the chat for good.
+        """
         if not isinstance(self.content, list):
             return (self.content or "").strip(), []
-        allowed = ("text", "refusal", *(("image_url",) if self.role in ("user", "assistant") else ()))
-        if other := next((part for part in self.content if part.type not in allowed), None):
-            text = f"a message of the role `{self.role}` cannot have a part of the type {other.type[:40]!r}"
-            raise HTTPException(400, f"{text}. Send only text, and inline images of the user")
-        text = "\n".join(part.text or part.refusal for part in self.content if part.type != "image_url")
-        return text.strip(), [part.image() for part in self.content if part.type == "image_url"]
+        texts, images = list[str](), list[dict[str, Any]]()
+        for part in self.content:
+            try:
+                if part.type in ("text", "refusal"):
+                    texts.append(part.text or part.refusal)
+                elif part.type == "image_url" and self.role == "user":
+                    images.append(part.image())
+                else:
+                    text = f"a question cannot have a part of the type {part.type[:40]!r}"
+                    raise HTTPException(400, f"{text}. Send only text and inline images")
+            except (HTTPException, AgentBusError):
+                if strict:
+                    raise
+                texts.append(LEFT_OUT)
+        return "\n".join(texts).strip(), images
+
+    @property
+    def may_follow_question(self) -> bool:
+        """Chat programs append reminders as system messages, and an empty placeholder for the answer."""
+        return self.role in SYSTEM_ROLES or (self.role == "assistant" and not self.read()[0])
 
 
 class _StreamOptions(BaseModel):
@@ -94,19 +115,21 @@ class _ChatRequest(BaseModel):
 
     def ask(self, chat: str) -> Ask:
         """Return the question. The client's tool calls and their results are left out, because they could be forged."""
-        *earlier, question = self.messages
-        if question.role != "user":
+        question = next((each for each in reversed(self.messages) if not each.may_follow_question), None)
+        if question is None or question.role != "user":
             raise HTTPException(400, "an agent answers questions. End `messages` with a message of the role `user`")
         if self.response_format is not None and self.response_format.type != "text":
             raise HTTPException(400, "an agent chooses the format of its answer. Remove `response_format`")
-        text, images = question.read()
+        text, images = question.read(strict=True)
+        if len(images) > MOST or sum(len(image["data"]) for image in images) > MOST_BYTES:
+            raise HTTPException(413, f"a question may have {MOST} images, of {MOST_BYTES >> 20} MiB in all. Send fewer")
         # A single completion has a name too, because a handler may keep its own state under that name.
         ask = Ask(text=text, session=f"chat-{chat or secrets.token_hex(16)}", attachments=images)
         ask.history.SetInParent()
         ask.history.temporary = not chat
-        for message in earlier:
+        for message in (each for each in self.messages if each is not question):
             text, images = ("", []) if message.role in ("tool", "function") else message.read()
-            if text and message.role in ("system", "developer"):
+            if text and message.role in SYSTEM_ROLES:
                 ask.system_messages.append(text)
             elif text or images:
                 ask.history.messages.add(role=message.role, text=text, images=images)

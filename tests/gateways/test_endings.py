@@ -3,16 +3,25 @@
 import asyncio
 import json
 from contextlib import suppress
+from dataclasses import dataclass
 
 import httpx
+import httpx2
 import openai
 import pytest
+from a2a import types as a2a
+from a2a.client import ClientConfig, create_client
+from mcp import Client
+from mcp.client.streamable_http import streamable_http_client
+from mcp.shared.exceptions import MCPError
 
+from agentbus import Agent
+from agentbus.conversations import tool
 from agentbus.gateways import _catalog, _draining, _idempotency, _responses
 from agentbus.gateways._clients_file import add_client
 
 from .desk import ROUTES, Clerk, office
-from .shop import bearer, events, mcp_client
+from .shop import LEGACY, MODERN, bearer, events, mcp_client
 
 KEY = {"Idempotency-Key": "order 1"}
 
@@ -190,3 +199,61 @@ async def test_request_that_a_stopping_agent_refuses_invites_a_retry():
         await site.node.remove("clerk")
         endings = [(each.status_code, each.headers["x-should-retry"]) for each in (await running, await queued)]
     assert endings == [(500, "false"), (429, "true")]
+
+
+@pytest.mark.parametrize("mode", [MODERN, LEGACY])
+async def test_official_mcp_client_repeats_a_call_with_a_key(mode):
+    progress = []
+
+    async def report(count, total, message):
+        progress.append(message)
+
+    async with (
+        office() as (site, door),
+        httpx2.AsyncClient(headers=KEY, verify=False) as http,
+        Client(streamable_http_client(f"{door.url}/mcp", http_client=http), mode=mode) as client,
+    ):
+        for callback in (report, None, report):
+            result = await client.call_tool("ask_clerk", {"text": "one"}, progress_callback=callback)
+            assert result.content[0].text == "one "
+        with pytest.raises(MCPError, match="used for a different request"):
+            await client.call_tool("ask_clerk", {"text": "two"})
+    assert (len(site.clerk.asks), progress) == (1, ["one "] * 2)
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+async def test_official_a2a_client_repeats_a_message_with_a_key(streaming):
+    request = a2a.SendMessageRequest(message=a2a.Message(message_id="1", role="ROLE_USER", parts=[{"text": "one"}]))
+    async with office() as (site, door), httpx.AsyncClient(headers=KEY, verify=False) as http:
+        client = await create_client(f"{door.url}/a2a/clerk", ClientConfig(httpx_client=http, streaming=streaming))
+        first, second = [[event async for event in client.send_message(request)] for _ in range(2)]
+    assert (len(site.clerk.asks), second) == (1, first)
+
+
+async def test_text_of_a_model_server_does_not_reach_the_client():
+    async with office() as (_, door):
+        for route in ROUTES:
+            for error in ("ModelRefused", "ModelUnavailable", "AnswerBroken"):
+                text = (await door.post(route, error)).text
+                assert (f"{error}: the " in text, "it has failed" in text) == (True, False), route
+
+
+@dataclass
+class Level:
+    value: float
+
+
+class Tank(Agent):
+    @tool
+    async def level(self, text: str) -> Level:
+        """Reads a number."""
+        return Level(float(text))
+
+
+async def test_failed_tool_call_has_an_ending():
+    async with office(agents=["tank"]) as (site, door):
+        await site.node.add(Tank())
+        async with mcp_client(door.url) as mcp:
+            results = [await mcp.call_tool("level", each) for each in ({}, {"text": "x"}, {"text": "nan"})]
+    assert [each.meta["agentbus/ending"] for each in results] == ["not_started", "partly_done", "partly_done"]
+    assert '{"value":NaN}' in results[2].content[1].text

@@ -216,11 +216,14 @@ async def test_a2a_conversation_continues_only_while_it_matches_the_supplied_his
     async with hosting(A2aAgent(f"{partner.url}/agent")) as node:
         assert (await node.describe("far")).behavior_for(Ask).history
         await answer(node, "One.", history=history())
+        await answer(node, "A title, please.", history=history())
         await answer(node, "Two.", history=history("One.", "Done.", temporary=True))
         await answer(node, "Two.", history=history("One.", "Done."))
         await answer(node, "Two.", history=history("x" * 300_000, "Edited."), system_messages=["Be brief."])
-    first, single, matching, edited = ((each.get("contextId"), each["parts"][0]["text"]) for each in partner.messages)
-    assert (first, matching) == ((None, "One."), ("c", "Two."))
+    first, title, single, matching, edited = (
+        (each.get("contextId"), each["parts"][0]["text"]) for each in partner.messages
+    )
+    assert (first, title, matching) == ((None, "One."), (None, "A title, please."), ("c", "Two."))
     assert single == (
         None,
         "The conversation so far:\n\nuser: One.\n\nassistant: Done.\n\nThe user's new message:\n\nTwo.",

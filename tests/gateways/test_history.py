@@ -117,3 +117,29 @@ async def test_response_format_is_refused_unless_it_is_text():
             await client.chat.completions.create(
                 model="desk", messages=[{"role": "user", "content": "a"}], response_format={"type": "json_object"}
             )
+
+
+async def test_question_may_be_followed_by_system_messages_and_a_placeholder():
+    question, note = {"role": "user", "content": "show"}, {"role": "system", "content": "Be brief."}
+    async with office() as (_, door), door.openai() as client:
+        messages = [question, note, {"role": "assistant", "content": ""}]
+        seen = json.loads(
+            (await client.chat.completions.create(model="desk", messages=messages)).choices[0].message.content
+        )
+        assert (seen[0]["content"][-9:], seen[2:]) == ("Be brief.", [question])
+        for messages in ([note], [question, {"role": "assistant", "content": "I"}]):
+            with pytest.raises(openai.BadRequestError, match="End `messages` with") as raised:
+                await client.chat.completions.create(model="desk", messages=messages)
+            assert raised.value.body["ending"] == "not_started"
+
+
+async def test_unsupported_attachment_is_refused_at_once_and_later_becomes_a_note():
+    urls = ("data:image/heic;base64,AAAA", "https://example.org/cat.png")
+    parts = [{"type": "file"}, *({"type": "image_url", "image_url": {"url": url}} for url in urls)]
+    async with office() as (_, door):
+        for content, status in (*(([part], 400) for part in parts), ([IMAGE] * 101, 413)):
+            body = {"model": "desk", "messages": [{"role": "user", "content": content}]}
+            error = (await door.http.post("/v1/chat/completions", json=body)).json()["error"]
+            assert (error["code"], error["ending"]) == (status, "not_started")
+        seen = json.loads(await say(door, [{"role": "user", "content": parts}], "show"))
+        assert seen[0]["content"].count("An attachment was left out") == 3

@@ -4,9 +4,11 @@ import asyncio
 import os
 import sys
 
+import httpx2
 import mcp_types as types
 import pytest
 from mcp import Client, StdioServerParameters
+from mcp.client.streamable_http import streamable_http_client
 from mcp.shared.exceptions import MCPError
 
 from agentbus import Agent, Node
@@ -16,7 +18,7 @@ from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
 from tests.security.approvals.world import say, waiting
 
-from .shop import APPROVER, LEGACY, MODERN, Stall, events, served
+from .shop import APPROVER, LEGACY, MODERN, Stall, bearer, events, served
 
 both_versions = pytest.mark.parametrize("mode", [MODERN, LEGACY])
 TRACE = "0af7651916cd43dd8448eb211c80319c"
@@ -167,6 +169,25 @@ async def test_client_with_an_approvers_key_is_asked(tmp_path):
         assert text_of(await client.call_tool("ask_shop", {"text": "order"})) == "One moment. ordered a boat for anna"
         assert site.shop.orders == ["boat", "boat"]
         assert asked[1] == """shop.order needs the approval 'spending' to run with {"item": "yacht"}"""
+
+
+async def test_call_with_an_approval_and_an_idempotency_key_runs_once(tmp_path):
+    async def accept(context, params):
+        return types.ElicitResult(action="accept", content={})
+
+    path, _, anna = approver_file(tmp_path)
+    async with (
+        served(clients=path) as site,
+        httpx2.AsyncClient(headers=bearer(anna) | {"Idempotency-Key": "1"}, verify=False) as http,
+        Client(
+            streamable_http_client(str(site.http.base_url.join("/mcp")), http_client=http),
+            mode=MODERN,
+            elicitation_callback=accept,
+        ) as client,
+    ):
+        for _ in range(2):
+            assert text_of(await client.call_tool("order", {"item": "boat"})) == "ordered a boat for anna"
+        assert site.shop.orders == ["boat"]
 
 
 async def test_decision_counts_only_from_its_client_and_with_a_valid_key(tmp_path):

@@ -17,6 +17,7 @@ CARD = "/a2a/desk/.well-known/agent-card.json"
 async def test_allowed_origin_gets_cors_even_without_a_key(tmp_path):
     key = add_client(tmp_path / "clients.toml", "anna", [])
     asks = {"Access-Control-Request-Method": "POST", "Access-Control-Request-Headers": "authorization"}
+    asks["Access-Control-Request-Private-Network"] = "true"
     async with office(clients=tmp_path / "clients.toml", allow_origin=["https://App.example/", "app://notes"]) as (
         site,
         door,
@@ -29,6 +30,7 @@ async def test_allowed_origin_gets_cors_even_without_a_key(tmp_path):
             ]
             assert [each.status_code for each in responses] == [200, 401, 200]
             assert [each.headers["access-control-allow-origin"] for each in responses] == [origin] * 3
+            assert responses[0].headers["access-control-allow-private-network"] == "true"
         foreign = bearer(key) | {"Origin": "https://other.example"}
         assert (await door.post("chat", "one", foreign)).status_code == 403
         anywhere = await site.open_door(clients=tmp_path / "clients.toml", allow_origin="*")

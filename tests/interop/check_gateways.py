@@ -84,7 +84,9 @@ async def test_slow_answer_outlasts_the_timeout_of_nginx(tmp_path, monkeypatch):
         office() as (site, door),
         nginx(tmp_path, [door.http.base_url.port] * 2, "proxy_read_timeout 1s;") as url,
         httpx.AsyncClient(timeout=60) as http,
-        http.stream("POST", f"{url}/v1/chat/completions", json=asked("wait one")) as response,
+        http.stream(
+            "POST", f"{url}/v1/chat/completions", json=asked("wait one"), headers=bearer("t" * 30_000)
+        ) as response,
     ):
         body = b""
         async for chunk in response.aiter_bytes():

@@ -16,7 +16,16 @@ from weakref import WeakKeyDictionary
 
 from ..._subjects import check_text
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
+from ...errors import (
+    AgentBusError,
+    AnswerCutOff,
+    AnswerFiltered,
+    CheckpointInvalid,
+    ConfigurationError,
+    Conflict,
+    SubjectError,
+    Unauthorized,
+)
 from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
 from ...runtime._model_and_tool_metrics import metered_turn
@@ -69,7 +78,8 @@ def session(
 
     If the handler's request is an `Ask` with a `history`, and `name` is the session of that `Ask`, the session holds
     that history. The stored messages are used instead only if they continue exactly the same chat. A `temporary`
-    history is not stored at all, except while a durable turn runs.
+    history is not stored at all, except while a durable turn runs. Neither is a question with an empty history that
+    would replace another chat, such as a chat program's request for a title.
 
     Args:
         ctx: The context of the turn.
@@ -123,15 +133,34 @@ async def _session(
     async with _archive(ctx, name, keep_s, temporary=temporary) as archive:
         found = Session(ctx, name, archive, limit=limit, overflow=overflow)
         await found.restore()
-        if has_history or ask.system_messages:
-            await found._follow(ask)
-        try:
-            with metered_turn(ctx, session=name):
+        if temporary or not found._is_side_request(ask):
+            async with _answering(found, ask, marks=has_history and not temporary):
                 yield found
-        finally:
-            await found.turns.close()
-            await found._discard_unstored()
-        if has_history and not temporary:
+            return
+    single = Ask()
+    single.CopyFrom(ask)
+    single.history.temporary = True
+    async with _session(ctx, name, single, limit, overflow, keep_s) as found:
+        yield found
+
+
+@asynccontextmanager
+async def _answering(found: Session, ask: Ask, *, marks: bool) -> AsyncGenerator[None, None]:
+    """Apply the supplied history. With `marks`, record afterwards which chat the session continues."""
+    if ask.HasField("history") or ask.system_messages:
+        await found._follow(ask)
+    answered = False
+    try:
+        with metered_turn(found.ctx, session=found.name):
+            yield
+        answered = True
+    except (AnswerCutOff, AnswerFiltered):  # the chat API regards these as ordinary ends of an answer
+        answered = True
+        raise
+    finally:
+        await found.turns.close()
+        await found._discard_unstored()
+        if marks and answered:
             with suppress(AgentBusError):  # the next question then starts from the client's messages
                 await found._mark(ask)
 

@@ -142,6 +142,17 @@ class Session:
         elif missing:
             await self._store((), self._with(missing), self._archive.add(encode(missing)))
 
+    def _is_side_request(self, ask: Ask) -> bool:
+        """Return whether a question without earlier messages would replace a chat that it does not belong to.
+
+        Chat programs ask for titles and tags under the chat's name. Such a request may come before the chat's first
+        question, so one plain exchange is not protected. The same first question regenerates the answer.
+        """
+        if not ask.HasField("history") or ask.history.messages or not self._found.chats:
+            return False
+        own = [each for each in self.said if each.role != "system" and not each.pinned]
+        return self._found.request != self.ctx.message_id and len(own) > 2 and own[0].text != ask.text
+
     async def _follow(self, ask: Ask) -> None:
         """Apply the history and the system messages of a question. The next write stores the result."""
         archive, stored = self._archive, self._state.said

@@ -28,6 +28,8 @@ from ._image_attachments import media_type_of
 
 PREFERENCES = "My chat program has these settings for our chat. Follow them unless they contradict your instructions."
 UNDERSTOOD = "Understood."
+EMPTY_ANSWER = "(no answer)"
+"""The text that the tool loop stores in place of an empty answer."""
 
 
 def check_history(ask: Ask) -> None:
@@ -108,7 +110,8 @@ def _image(image: Ask.Image) -> Image:
 def chat_digest(ask: Ask, answer: str | None = None) -> bytes:
     """Return a digest of the history. With `answer`, return the digest that the next question's history should have.
 
-    Whitespace is ignored, because chat programs trim it. The user is included, so that a chat has only one owner.
+    Whitespace is ignored, because chat programs trim it, and so are empty messages. The user is included, so that a
+    chat has only one owner.
     """
     messages = [_digest(each.role, each.text, (image.data for image in each.images)) for each in ask.history.messages]
     if answer is not None:
@@ -117,12 +120,17 @@ def chat_digest(ask: Ask, answer: str | None = None) -> bytes:
 
 
 def _digest(role: str, text: str, images: Iterable[bytes]) -> bytes:
-    words = sha256(f"{role} {''.join(text.split())}".encode("utf-8", "replace")).digest()
-    return sha256(b"".join([words, *(sha256(image).digest() for image in images)])).digest()
+    words, hashes = "".join(text.split()), [sha256(image).digest() for image in images]
+    if not words and not hashes:
+        return b""
+    return sha256(b"".join([sha256(f"{role} {words}".encode("utf-8", "replace")).digest(), *hashes])).digest()
 
 
 def possible_answers(said: Sequence[Said]) -> set[str]:
     """Return what the last turn may have sent: all text of the model, as `talk` does, or only its last message."""
     question = max((position for position, each in enumerate(said) if each.role == "user"), default=-1)
     texts = [each.text for each in said[question + 1 :] if each.role == "assistant"]
-    return {"".join(texts), texts[-1]} if texts else set()
+    if not texts:
+        return set()
+    lasts = {texts[-1], "" if texts[-1] == EMPTY_ANSWER else texts[-1]}
+    return {"".join(texts[:-1]) + last for last in lasts} | lasts

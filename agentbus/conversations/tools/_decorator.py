@@ -22,7 +22,7 @@ from ...errors import DefinitionError, SchemaMismatch
 from ._codec import ANNOTATIONS, LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
 from ._direct_call_approval import gated
 from ._function_tool import FunctionTool
-from ._result_formatting import FailureText, StructuredText
+from ._result_formatting import FailureText, NotCalledText, StructuredText
 from ._tool_call_approval import ApprovalRule, together
 from ._tool_spec import MARK, TIMEOUT_S, ToolSpec, described, marked
 
@@ -184,6 +184,7 @@ async def replies_to(call: CallTool, work: Coroutine[Any, Any, str], ctx: Contex
                 yield ToolResult(
                     text=result.encode("utf-8", "replace").decode(),
                     failed=isinstance(result, FailureText),
+                    not_called=isinstance(result, NotCalledText),
                     structured=result.data if isinstance(result, StructuredText) else "",
                 )
 

@@ -20,7 +20,7 @@ from .._chat_types import ToolDefinition
 from ._approval_wait_notices import ToolTimer
 from ._argument_schema import WrongArguments
 from ._direct_call_approval import approved, is_async
-from ._result_formatting import FailureText, cut, has_secrets, placed, result_of, worded
+from ._result_formatting import FailureText, NotCalledText, cut, has_secrets, placed, result_of, worded
 from ._tool_call_approval import discreet, wait_for
 from ._tool_spec import ToolSpec, described, marked
 
@@ -71,7 +71,7 @@ class FunctionTool:
         except WrongArguments as error:
             with tool_call(ctx, told.offer.name) as call:
                 call.fail(error)
-            return FailureText(error)
+            return NotCalledText(error)
         if told.approval is not None:
             approval = discreet(told.approval) if secret else told.approval
             left = {name: value for name, value in told.arguments.defaults.items() if name not in given}
@@ -79,7 +79,7 @@ class FunctionTool:
                 await wait_for(approval, told.offer.name, {**given, **left}, ctx)
             except (AgentBusError, ValueError) as error:
                 ctx.log.info("tool not approved", tool=told.offer.name, error=worded(error, secret=secret))
-                return FailureText(f"{told.offer.name} was not called: {clip(said(error), 2000)}")
+                return NotCalledText(f"{told.offer.name} was not called: {clip(said(error), 2000)}")
         if told.arguments.context:
             given[told.arguments.context] = ctx
         begin = partial(self.function, **given)

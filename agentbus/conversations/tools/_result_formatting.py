@@ -31,6 +31,12 @@ class FailureText(str):
     __slots__ = ()
 
 
+class NotCalledText(FailureText):
+    """A failure that occurred before the tool's function could run."""
+
+    __slots__ = ()
+
+
 class StructuredText(str):
     """A tool result for a model, whose `data` holds the structured content as JSON, for programs."""
 

@@ -53,18 +53,20 @@ class CallTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id", "structured")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
     STRUCTURED_FIELD_NUMBER: _ClassVar[int]
+    NOT_CALLED_FIELD_NUMBER: _ClassVar[int]
     text: str
     waits_for: str
     failed: bool
     question_id: str
     structured: str
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ...) -> None: ...
+    not_called: bool
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ...) -> None: ...
 
 class ToolApproval(_message.Message):
     __slots__ = ("origin", "arguments")

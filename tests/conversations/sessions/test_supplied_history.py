@@ -2,14 +2,15 @@
 
 import asyncio
 import json
+from contextlib import suppress
 
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Attachment, Model, Part, session, tool, user_of
 from agentbus.conversations.sessions import list_sessions, read_session
-from agentbus.conversations.sessions._supplied_history import adapted
-from agentbus.errors import HandlerFailed, SchemaMismatch
+from agentbus.conversations.sessions._supplied_history import adapted, chat_digest
+from agentbus.errors import AnswerCutOff, HandlerFailed, SchemaMismatch
 from agentbus.testing import Simulation
 
 PNG = b"\x89PNG\r\n\x1a\n" + bytes(range(256))
@@ -117,6 +118,43 @@ async def test_named_chat_that_differs_starts_from_the_clients_messages(ask):
     async with Node("memory://", agents={"desk": Helpdesk()}) as node:
         await answer(node, question(OPENED[0]))
         assert await sent_for(node, ask) == ["Be kind.", *(each.text for each in ask.history.messages), "Which?"]
+
+
+@pytest.mark.parametrize("agent", [Helpdesk, Durable])
+async def test_request_for_a_title_does_not_replace_the_chat_but_a_regenerated_answer_does(agent):
+    async with Node("memory://", agents={"desk": agent()}) as node:
+        for _ in range(2):
+            assert await sent_for(node, question("A title, please.")) == ["Be kind.", "A title, please."]
+            await answer(node, question(OPENED[0]))
+        await answer(node, question("Some tags, please."))
+        assert "ticket-2" in await sent_for(node, question(*OPENED, "Which?"))
+        assert [each.name for each in await list_sessions(node.transport, "default")] == ["chat"]
+
+
+@pytest.mark.parametrize("agent", [Helpdesk, Durable])
+@pytest.mark.parametrize(("text", "is_cut"), [("It is", True), ("", True), ("", False)])
+async def test_named_chat_matches_after_a_cut_or_empty_answer(agent, text, is_cut):
+    async def short(messages, tools):
+        if messages[-1]["role"] != "tool":
+            async for piece in script(messages, tools):
+                yield piece
+            return
+        yield text
+        if is_cut:
+            raise AnswerCutOff("the limit is reached")
+
+    class Short(agent):
+        model = Model(short)
+
+    async with Node("memory://", agents={"desk": Short()}) as node:
+        with suppress(HandlerFailed, AnswerCutOff):
+            await answer(node, question(OPENED[0]))
+        assert "ticket-1" in await sent_for(node, question(OPENED[0], f"One moment. {text}", "Continue."))
+
+
+def test_digest_ignores_an_empty_answer():
+    without = Ask(history=Ask.History(messages=[Ask.Message(role="user", text="Hi")]))
+    assert chat_digest(question("Hi"), " ") == chat_digest(without) != chat_digest(question("Hi"), "Hello")
 
 
 async def test_named_chat_does_not_match_after_a_question_without_history():
