@@ -61,6 +61,11 @@ class BrokerObserver:
         self.unreadable: dict[str, str] = {}
         self.denied: set[str] = set()
 
+    @property
+    def site(self) -> str:
+        """The site or hub whose servers are observed, or an empty string."""
+        return site_of(self._link.transport)
+
     async def read(self, parts: Collection[str] = PARTS) -> None:
         """Read these parts. The other parts need the streams, which are read with the servers."""
         readers = self._read_servers, self._read_durables, self._read_uplinks, self._read_expiries
@@ -118,7 +123,7 @@ class BrokerObserver:
             return
         from ..security._expiry_warnings import authority_expiry, server_expiry  # These need the extra `security`.
 
-        authority, site = authority_expiry(self._realm_file), site_of(self._link.transport)
+        authority, site = authority_expiry(self._realm_file), self.site
         servers = [
             server_expiry(each.name, expires_s, site if site in self._realm_file.sites else "")
             for each in self.cluster.servers

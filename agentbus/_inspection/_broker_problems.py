@@ -16,6 +16,8 @@ NOTICE_S = 30 * 86400
 """An expiry is a problem this many seconds before its date."""
 RETIRED_S = 86400
 """A singleton without a standby and without waiting events counts as retired after this many seconds."""
+CUT_OFF_S = 30
+"""An uplink explains a stale lease if both fell silent within this many seconds."""
 VIEW: tuple[str, dict[str, str]] = ("broker", {})
 
 
@@ -32,11 +34,11 @@ class ExpiryDate(Protocol):
     def node(self) -> str: ...
 
 
-def subscribers(services: Iterable[Service]) -> dict[str, list[Service]]:
-    """Return the agents that subscribe to each durable name. A standby does not subscribe."""
+def subscribers(services: Iterable[Service], site: str) -> dict[str, list[Service]]:
+    """Return the agents that subscribe to each durable name of one site or the hub. A standby does not subscribe."""
     found: dict[str, list[Service]] = {}
     for service in services:
-        for name in service.durables if service.state != "standby" else ():
+        for name in service.durables if service.state != "standby" and service.site in ("", site) else ():
             found.setdefault(name, []).append(service)
     return found
 
@@ -44,7 +46,7 @@ def subscribers(services: Iterable[Service]) -> dict[str, list[Service]]:
 def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
     """Yield all problems of the broker except the expiry dates. `services` are the realm's running agents."""
     yield from _servers(broker)
-    subscribed = subscribers(services)
+    subscribed = subscribers(services, broker.site)
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed)
     yield from _singletons(broker, services, now_s)
@@ -122,11 +124,14 @@ def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: fl
         # A candidate whose start keeps failing renews the lease. An agent that is no longer a singleton has no lease.
         if "running" in found or (singleton.node and not found):
             continue
-        if found or name in waiting or singleton.idle_s < RETIRED_S:
+        if found or name in waiting or now_s - singleton.renewed_s < RETIRED_S:
+            # A singleton at a site stops renewing its lease when the uplink breaks.
+            cut_off = (each for each in broker.uplinks if abs(now_s - each.silent_s - singleton.renewed_s) < CUT_OFF_S)
             yield Problem(
                 key=f"singleton/{name}",
                 title=f"The singleton {name} runs nowhere",
-                since_s=now_s - singleton.idle_s,
+                since_s=singleton.renewed_s,
+                causes=tuple(f"uplink/{each.site}" for each in cut_off),
                 error=f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it.",
                 agent=name,
                 view=VIEW,

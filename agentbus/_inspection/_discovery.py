@@ -66,6 +66,7 @@ class Service:
         counters: the counts of each behavior, by name.
         tools, models, durables, turns: see `AgentStatistics`.
         process: the host, CPU time and memory of the node's process. Older nodes do not report them.
+        site: the site or hub at which the node is connected. Older nodes do not report it.
         outages: the failing writes of the node (``storage``), and the agent's overdue ``checkpoint``.
     """
 
@@ -94,6 +95,7 @@ class Service:
     durables: Mapping[str, Backlog] = field(default_factory=dict[str, Backlog])
     turns: tuple[RunningTurn, ...] = ()
     process: ProcessUsage = field(default_factory=ProcessUsage)
+    site: str = ""
     outages: Mapping[str, Outage] = field(default_factory=dict[str, Outage])
 
     def uptime_s(self, now: datetime) -> float | None:
@@ -164,6 +166,7 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         durables=_by_name(Backlog, _mapping(data, "durables")),
         turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
         process=_value(ProcessUsage, _mapping(data, "process")),
+        site=_text(data, "site"),
         outages=_by_name(Outage, _mapping(data, "outages")),
     )
 

@@ -174,7 +174,7 @@ class DurableNames:
                 delivered=each.after,
                 unsettled=sum(sequence >= log["state"]["first_seq"] for sequence in each.open),
                 undelivered=await self._count_after(each.filters, each.after, log),
-                progress=None if singleton.node else singleton.active_s,  # A holder reads ahead of its checkpoint.
+                progress=None if singleton.node else singleton.revision,  # A holder reads ahead of its checkpoint.
                 active_s=0.0,
                 pulling=bool(singleton.node),
                 singleton=singleton.name,

@@ -18,6 +18,7 @@ class NodeRule:
     expression: str
     summary: str
     for_s: int = 0
+    remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +34,7 @@ class ProblemDefinition:
         source: The facts in which the problem is found. While they cannot be read, the problem is not over.
         for_s: How long the condition must hold, so that a restart or an election is not reported.
         dismissible: Whether the problem may never end by itself.
+        remembered: Whether the problem is a past event, which is listed for some time after it has happened.
     """
 
     label: str
@@ -45,6 +47,7 @@ class ProblemDefinition:
     severe: bool = True
     for_s: float = 0.0
     dismissible: bool = False
+    remembered: bool = False
     node_rules: tuple[NodeRule, ...] = ()
 
 
@@ -59,6 +62,7 @@ def _failing_calls(kind: str) -> ProblemDefinition:
     summary = f"More than 20% of the calls of the {kind} {{{{ $labels.{kind} }}}} fail."
     return ProblemDefinition(
         label=kind.title(),
+        remembered=True,
         condition=f"A call of a {kind} has failed within the last 5 minutes.",
         explanation=f"The turns that need this {kind} fail, or continue without its result.",
         remedy=f"Check the {kind} and the services that it calls.",
@@ -84,6 +88,7 @@ DEFINITIONS = {
                 "agentbus_node_connected == 0",
                 "{{ $labels.instance }} cannot reach the broker.",
                 60,
+                "Check the broker and the node's network. The node's /readyz reports an expired identity.",
             ),
         ),
     ),
@@ -102,6 +107,7 @@ DEFINITIONS = {
                 "up == 0 and on (job, instance) max_over_time(agentbus_realm_connected[1d])",
                 "The dashboard on {{ $labels.instance }} does not answer, so the realm's alerts cannot fire.",
                 60,
+                "Start agentbus dashboard, or correct the token with which Prometheus scrapes it.",
             ),
         ),
     ),
@@ -203,6 +209,7 @@ DEFINITIONS = {
     ),
     "dropped": ProblemDefinition(
         label="Dropped",
+        remembered=True,
         condition="An agent has dropped messages within the last 5 minutes.",
         explanation="A mailbox was full, or a sender exceeded its rate limit.",
         remedy="Start more instances of the agent, enlarge its mailbox, or make the events durable.",
@@ -300,6 +307,7 @@ DEFINITIONS = {
     ),
     "crash": ProblemDefinition(
         label="Crashed",
+        remembered=True,
         condition="Within the last 5 minutes, a node has started again without an orderly stop.",
         explanation="The node runs again. Its live messages and unsaved state were lost.",
         remedy="Read the log and the exit status of the earlier process.",
@@ -311,7 +319,7 @@ DEFINITIONS = {
     "vanished": ProblemDefinition(
         label="Vanished",
         condition="A node has started and has not stopped, but has not answered two polls in a row.",
-        explanation="The process has died or hangs, or its network is down.",
+        explanation="The process has died or hangs, its network is down, or its identity was revoked.",
         remedy="Check the process and its machine. If the node will not return, dismiss this problem.",
         alert="AgentbusNodeVanished",
         source="Agents",
@@ -344,6 +352,7 @@ DEFINITIONS = {
     ),
     "failure": ProblemDefinition(
         label="Failing",
+        remembered=True,
         condition="A handler has raised an exception within the last 5 minutes. An AgentBusError does not count.",
         explanation="The handler's requests fail. Its durable events are retried, and then become dead letters.",
         remedy="Fix the error that the traceback shows. Then retry the dead letters, if there are any.",
@@ -361,6 +370,7 @@ DEFINITIONS = {
     ),
     "restart": ProblemDefinition(
         label="Restarting",
+        remembered=True,
         condition="Supervision has restarted an agent within the last 5 minutes.",
         explanation="Each restart resets the agent's state, and cancels its running handlers.",
         remedy="Fix the error that the traceback shows.",

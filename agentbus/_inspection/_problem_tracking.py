@@ -12,6 +12,9 @@ from dataclasses import dataclass, replace
 
 from ._problem_definitions import DEFINITIONS, ProblemDefinition
 
+RECOVERY_S = 15.0
+"""After a cause has ended, its effects have this many seconds to end too."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
@@ -69,11 +72,33 @@ class Problem:
         return not self.cause or self.kind == "lost"
 
 
+@dataclass(slots=True)
+class _Symptom:
+    """What the tracker remembers while a symptom is found.
+
+    Attributes:
+        since_s: The start that is shown. It ignores the jitter of starts that are computed from ages.
+        delay_from_s: The time from which the delay of the problem counts.
+        explained: When the symptom last had a cause, and its count then.
+    """
+
+    since_s: float
+    delay_from_s: float
+    explained: tuple[float, int] | None = None
+
+    def is_aftermath(self, problem: Problem, now_s: float) -> bool:
+        """Return whether the symptom is only what is left of a cause that has ended."""
+        if self.explained is None or problem.kind == "lost":
+            return False
+        at_s, count = self.explained
+        return now_s - at_s < RECOVERY_S or (problem.definition.remembered and problem.count <= count)
+
+
 class ProblemTracker:
-    """Remembers when each symptom was first found."""
+    """Follows the symptoms from one poll to the next."""
 
     def __init__(self) -> None:
-        self._first: dict[str, tuple[float, float]] = {}  # when each was first found, and from when its delay counts
+        self._known: dict[str, _Symptom] = {}
 
     def update(
         self, symptoms: Iterable[Problem], now_s: float, *, first_look: bool, dismissed: Mapping[str, float]
@@ -85,21 +110,28 @@ class ProblemTracker:
             dismissed: When each problem was dismissed. It stays hidden, with its effects, unless it starts again.
         """
         found = {each.key: each for each in symptoms}
-        self._first = {
-            key: self._first.get(key) or (now_s, each.since_s if first_look else now_s) for key, each in found.items()
+        self._known = known = {
+            key: self._known.get(key) or _Symptom(each.since_s or now_s, each.since_s if first_look else now_s)
+            for key, each in found.items()
         }
         lasting = {
             key: each
             for key, each in found.items()
-            if (delay_s := each.own_for_s or each.definition.for_s) <= 0 or now_s - self._first[key][1] >= delay_s
+            if (delay_s := each.own_for_s or each.definition.for_s) <= 0 or now_s - known[key].delay_from_s >= delay_s
         }
-        hidden = {key for key, at_s in dismissed.items() if key in lasting and lasting[key].since_s <= at_s}
+        over = {
+            key for key, each in lasting.items() if _root(key, lasting) == key and known[key].is_aftermath(each, now_s)
+        }
+        hidden = over | {key for key, at_s in dismissed.items() if key in lasting and lasting[key].since_s <= at_s}
         listed: list[Problem] = []
         for key, each in lasting.items():
-            root = _root(key, lasting)
+            if (root := _root(key, lasting)) != key and root not in over:
+                known[key].explained = now_s, each.count
+            elif root in over and not known[key].is_aftermath(each, now_s):
+                root = key
             if key not in hidden and (root not in hidden or each.kind == "lost"):
                 cause = "" if root == key or root in hidden else root
-                listed.append(replace(each, cause=cause, since_s=each.since_s or self._first[key][0]))
+                listed.append(replace(each, cause=cause, since_s=known[key].since_s))
         return sorted(listed, key=lambda each: (each.kind != "broker", not each.definition.severe, -each.since_s))
 
 

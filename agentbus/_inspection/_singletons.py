@@ -28,18 +28,18 @@ class SingletonStatus:
 
     Attributes:
         node: The node that renews the lease, or an empty string if the lease is released or stale.
-        active_s: The broker's time of the last write to the lease.
-        idle_s: The seconds since that write.
+        revision: The revision of the lease.
+        renewed_s: When the lease was last written, by the local clock.
         positions: The position of each of its consumers, from its newest checkpoint.
-        checkpoint_age_s: The age of that checkpoint, or None if there is none.
+        saved_s: When that checkpoint was saved, by the local clock, or None if there is none.
     """
 
     name: str
     node: str
-    active_s: float
-    idle_s: float
+    revision: int
+    renewed_s: float
     positions: Mapping[str, StreamPosition]
-    checkpoint_age_s: float | None
+    saved_s: float | None
 
 
 class Singletons:
@@ -70,15 +70,15 @@ class Singletons:
         holder = decode(lease.body).holder
         if lease.body and not holder.name.endswith(f"/{name}"):  # the lease of another kind of leader
             return None
-        idle_s = time() - clock_offset_s - lease.time_s
+        renewed_s = lease.time_s + clock_offset_s
         head, saved_s = await self._checkpoint(name, buckets) or (None, 0.0)
         return SingletonStatus(
             name=name,
-            node=holder.node if idle_s < CONFIG.stale_s else "",
-            active_s=lease.time_s,
-            idle_s=idle_s,
+            node=holder.node if time() - renewed_s < CONFIG.stale_s else "",
+            revision=lease.sequence,
+            renewed_s=renewed_s,
             positions=head.progress.positions if head and head.progress else {},
-            checkpoint_age_s=time() - clock_offset_s - saved_s if head else None,
+            saved_s=saved_s + clock_offset_s if head else None,
         )
 
     async def _checkpoint(self, name: str, buckets: Sequence[str]) -> tuple[Head, float] | None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import json
+import socket
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -290,6 +291,7 @@ class HistoryWriter:
         facts = {
             "agents": self.agents[:MAX_NAMES],
             "durables": dict(islice(self.durables.items(), MAX_NAMES)),
+            "host": socket.gethostname(),
             "site": site_of(self._bus.transport),
             "expiries": self.expiries(),
         }

@@ -22,6 +22,7 @@ from ..bidding._decision_history import DecisionHistory, written
 from ..errors import AgentBusError
 from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
+from ..messaging._site_placement import site_of
 from ..observability._counters import Outage
 from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
@@ -190,6 +191,8 @@ class DiscoveryService:
             return
         verb, name, identity = question
         more: dict[str, object] = {"process": asdict(process_usage())} if verb == "STATS" else {}
+        if site := site_of(self._transport):
+            more["site"] = site
         # Only a query that names a running turn gets its steps, because they would enlarge every reply.
         if body and (cell := self._cells.get(name)) is not None:
             more |= cell.port.bus.shared(NodeMeters)[name].steps_of(body.decode(errors="replace"))

@@ -325,12 +325,10 @@ class Identity:
                 history.announce()
 
     def _unrenewed(self) -> list[Expiry]:
-        """Return the identity's expiry if nothing renews the identity, or if its renewal is clearly late."""
-        if self._renewal is None and not self._renewed_elsewhere:
-            return [own_expiry(self.credentials, ENROLL_AGAIN)]
-        enrolled = self.credentials.enrolled
+        """Return the identity's expiry if its renewal is clearly late. The program itself may do the renewing."""
+        enrolled, asks = self.credentials.enrolled, self._renewal is not None or self._renewed_elsewhere
         late_s = enrolled.issued_s + (enrolled.expires_s - enrolled.issued_s) * (2 * self._renew_at + 1) / 3
-        return [own_expiry(self.credentials, NOT_RENEWED)] if self._clock() > late_s else []
+        return [own_expiry(self.credentials, NOT_RENEWED if asks else ENROLL_AGAIN)] if self._clock() > late_s else []
 
     async def _endpoint(self, url: str | None) -> Endpoint:
         """Return the server and credentials for the next connection.

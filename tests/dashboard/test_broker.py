@@ -10,15 +10,17 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from agentbus import Agent, Context, Message, Node, StreamLimits, on
+from agentbus._inspection import _problem_tracking
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._queries import CommandConnection
 from agentbus._web import WebServer, web_app
 from agentbus.demos._temporary_realm import secured
 from agentbus.messaging import _durable_stream_monitor
+from agentbus.messaging._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import _network, _notifier
 from agentbus.runtime import _unsaved_events
-from agentbus.security import Identity, KeyPair
+from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import Layout, Wanted, create
 from agentbus.security.realm._operator_folder import ENROLLER
@@ -79,7 +81,8 @@ def short_delays(monkeypatch):
     for name in ("ROUND_S", "BROKER_S"):
         monkeypatch.setattr(_network, name, 0.1)
     monkeypatch.setattr(_notifier, "CHECK_S", 0.1)
-    monkeypatch.setattr(_notifier, "OVER_S", 0.3)
+    for module, name in ((_notifier, "OVER_S"), (_notifier, "SETTLE_S"), (_problem_tracking, "RECOVERY_S")):
+        monkeypatch.setattr(module, name, 0.3)
     for kind, definition in DEFINITIONS.items():
         monkeypatch.setitem(DEFINITIONS, kind, replace(definition, for_s=min(definition.for_s, 0.2)))
 
@@ -316,3 +319,12 @@ async def test_durable_lists_names_and_deletes_one_after_asking(server):
             ended = await agentbus("durable", "rm", name, *link, stdin=answer)
             assert (ended.status, text in ended.out + ended.err) == (status, True), ended.err
         assert list(await durables(observer_of(node))) == ["totals"]
+
+
+async def test_an_identity_that_its_program_renews_is_not_reported_as_expiring(tmp_path):
+    async with secured(tmp_path, Layout(realm="shop")) as realm:
+        fresh = Identity(Credentials.load(realm.identity("back", ["books"])))  # like the enroller of a machine
+        async with Node(identity=fresh, agents=[Books()]) as node:
+            history = node.bus.shared(HistoryWriter)
+            await until(lambda: history.expiries is not list)
+            assert history.expiries() == []

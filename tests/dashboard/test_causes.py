@@ -1,16 +1,19 @@
 """Symptoms become one problem for each cause. These tests need no broker."""
 
+from dataclasses import replace
+
 import pytest
 import yaml
 
+from agentbus._inspection._broker_problems import subscribers
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._problem_tracking import Problem, ProblemTracker
 from agentbus.messaging._realm_event_history import HistoryEntry
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
 from agentbus.monitoring._dashboard._incidents import Incidents
-from agentbus.monitoring._dashboard._node_problems import node_problems
-from agentbus.observability._counters import Outage
+from agentbus.monitoring._dashboard._node_problems import count_replaced_nodes, node_problems
+from agentbus.observability._counters import Backlog, Outage
 from agentbus.transports.nats._statistics import FailedWrites
 from tests.reference.problems import ALERTS, alert_rules
 
@@ -66,12 +69,20 @@ def test_a_dismissed_problem_returns_when_it_starts_again():
     assert found == [{}, {"singleton/a": ""}]
 
 
+GENERATED = ["node-11-a1", "node-12-b2", "node-13-c3"]
+
+
 def after_starts(names, now_s, running=()):
     fleet, history = Fleet(), HistoryIndex()
     for epoch, name in enumerate(names, 1):
-        history.add(HistoryEntry(kind="started", node=name, epoch=epoch, at_s=10.0 * epoch, details={"agents": ["a"]}))
+        history.add(
+            HistoryEntry(
+                kind="started", node=name, epoch=epoch, at_s=10.0 * epoch, details={"agents": ["a"], "host": "h"}
+            )
+        )
     for at_s in (now_s - 2, now_s):
         fleet.observe(running, [(entry.node, entry.epoch) for entry in history.running.values()], at_s)
+    count_replaced_nodes(fleet, history)
     return causes(node_problems(fleet, history, Incidents(), (), now_s), now_s)
 
 
@@ -79,7 +90,8 @@ def after_starts(names, now_s, running=()):
     ("names", "roots"),
     [
         ("nnn", {"crash_loop/a"}),
-        ("xyz", {"crash_loop/a"}),
+        (GENERATED, {"crash_loop/a"}),
+        ("xyz", {"vanished/x", "vanished/y", "vanished/z"}),
         ("nn", {"crash/n/", "vanished/n"}),
         ([f"n--worker{number}" for number in (1, 2, 3)], {f"vanished/n--worker{number}" for number in (1, 2, 3)}),
     ],
@@ -89,8 +101,26 @@ def test_crash_loop_is_one_cause_under_a_fixed_or_a_changing_node_name(names, ro
 
 
 def test_crash_loop_leaves_no_vanished_nodes_when_the_agent_runs_again():
-    assert after_starts("xyz", 400, [Service(id="1", name="a", node="new")]) == {}
-    assert set(after_starts("xyz", 400)) == {"vanished/x", "vanished/y", "vanished/z"}
+    running = [Service(id="1", name="a", node=GENERATED[-1], epoch=3)]
+    assert [after_starts(GENERATED, now_s, running) for now_s in (50, 400)] == [{"crash/a@h/": ""}, {}]
+
+
+def test_effects_of_a_cause_that_has_ended_are_reported_only_if_they_continue():
+    tracker = ProblemTracker()
+
+    def roots(now_s, *more, count=3):
+        failure = replace(symptom("failure/a/b", "given_up/n/a"), count=count)
+        effects = failure, symptom("dead/a.b", "failure/a/b"), symptom("vanished/n", "given_up/n/a")
+        return {key for key, cause in causes([*effects, *more], now_s, tracker=tracker).items() if not cause}
+
+    assert roots(100, symptom("given_up/n/a")) == {"given_up/n/a"}
+    assert [roots(114), roots(115)] == [set(), {"dead/a.b", "vanished/n"}]
+    assert roots(116, count=4) == {"failure/a/b", "vanished/n"}
+
+
+def test_only_agents_of_the_same_place_are_subscribers():
+    services = [Service(id=site, name="a", site=site, durables={"d": Backlog()}) for site in ("north", "hub")]
+    assert [each.id for each in subscribers(services, "hub")["d"]] == ["hub"]
 
 
 def test_failed_writes_are_an_outage_until_a_write_to_the_same_place_succeeds():

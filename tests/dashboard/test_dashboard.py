@@ -18,14 +18,14 @@ from starlette.routing import Route
 
 from agentbus import Agent, Node, Refused
 from agentbus._inspection._discovery import BehaviorTotals, Service
-from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus._web import WebServer, web_app
 from agentbus.demos._temporary_realm import secured
 from agentbus.errors import ConfigurationError
 from agentbus.faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_SUSPECTED, PeerEvent
 from agentbus.healing._codec import HealingAction
 from agentbus.messaging._realm_event_history import HistoryEntry, HistoryWriter
-from agentbus.monitoring._dashboard import Dashboard, _history_index, _network
+from agentbus.monitoring._dashboard import Dashboard, _history_index, _network, _notifier
+from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
 from agentbus.observability._counters import Backlog
@@ -56,6 +56,7 @@ def url(server):
 def quick_rounds(monkeypatch):
     monkeypatch.setattr(_network, "ROUND_S", 0.2)
     monkeypatch.setattr(_network, "BROKER_S", 0.2)
+    monkeypatch.setattr(_notifier, "SETTLE_S", 0.2)
 
 
 @asynccontextmanager
@@ -183,8 +184,8 @@ async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp
     statuses, posts = [500], []
 
     async def hook(request):
-        if statuses:
-            return Response(status_code=statuses.pop())
+        if statuses or "refused" in (await request.json())["title"]:
+            return Response(status_code=statuses.pop() if statuses else 400)
         posts.append(await request.json())
         return Response()
 
@@ -196,7 +197,8 @@ async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp
             assert posts[0]["link"] == f"{page.dashboard.url}/?problem=failure%2Fstock%2Freserve"
             assert "&lt;!channel&gt;" in posts[0]["text"]
         await node.add(Stock(), name="annex")
-        node.bus.shared(HistoryWriter).add("model_failure", agent="annex", name="gpt-x", error_type="Busy")
+        for name in ("gpt-x", "refused"):
+            node.bus.shared(HistoryWriter).add("model_failure", agent="annex", name=name, error_type="Busy")
         async with opened(tmp_path, url, notify=f"{server.url}/hook"):
             await until(lambda: len(posts) > 1)
     assert [post["title"] for post in posts] == ["stock.reserve fails", "Model gpt-x of annex fails"]
@@ -345,7 +347,9 @@ def test_backlog_is_explained_by_recent_work_and_not_by_the_mean_since_the_start
     fleet = Fleet()
     for at in range(4):
         counters = {"bill": BehaviorTotals(10**6 + at * finished, 0, 0, 0, 1000 + at * finished / 2, "")}
-        fleet.observe([Service(id="x", name="a", durables={"d": Backlog(20 * at, 0)}, counters=counters)], (), 6.0 * at + 1)
+        fleet.observe(
+            [Service(id="x", name="a", durables={"d": Backlog(20 * at, 0)}, counters=counters)], (), 6.0 * at + 1
+        )
     (problem,) = agent_problems(fleet, HistoryIndex(), {}, fleet.at_s)
     assert text in problem.error
 

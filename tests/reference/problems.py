@@ -35,9 +35,11 @@ def alert_rules() -> str:
         labels = {"severity": "critical" if each.severe and kind not in WARNINGS else "warning"}
         texts = {"description": each.explanation, "remedy": each.remedy}
         for rule in each.node_rules:
-            nodes += _rule(rule.alert, rule.expression, rule.for_s, labels, {"summary": rule.summary, **texts})
+            annotations = {"summary": rule.summary, **({"remedy": rule.remedy} if rule.remedy else texts)}
+            nodes += _rule(rule.alert, rule.expression, rule.for_s, labels, annotations)
         if each.alert:
-            expression = f'max by (realm, kind, title) (agentbus_realm_problem{{kind="{kind}"}})'
+            # With last_over_time, an alert outlasts a restart of the dashboard.
+            expression = f'max by (realm, kind, title) (last_over_time(agentbus_realm_problem{{kind="{kind}"}}[2m]))'
             summary = "{{ $labels.title }} (realm {{ $labels.realm }})."
             realm += _rule(each.alert, expression, 0, labels | {"scope": "realm"}, {"summary": summary, **texts})
     return "\n".join([HEADER, *nodes, *realm]) + "\n"

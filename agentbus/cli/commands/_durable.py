@@ -75,7 +75,7 @@ async def _read(link: CommandConnection, realm: str) -> list[tuple[DurableStatus
     if error := broker.unreadable.get("Durable names"):
         raise (Unauthorized if broker.denied else StorageFailed)(f"the durable names could not be read: {error}")
     replies = await link.collect("$SRV.STATS", timeout_s=DISCOVERY_S, census=Census()) if broker.durables else ()
-    found = subscribers(each for each in read_services((), replies) if each.realm == realm)
+    found = subscribers((each for each in read_services((), replies) if each.realm == realm), broker.site)
     return [(each, [f"{one.name}@{one.node}" for one in found.get(each.name, ())]) for each in broker.durables]
 
 

@@ -19,7 +19,7 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
     """The streams and the durable names must contain the string `search`. Those that need attention come first."""
     broker, cluster, search = facts.broker, facts.broker.cluster, search.strip().lower()
     subscribed, keys, offline = (
-        subscribers(facts.fleet.services.values()),
+        subscribers(facts.fleet.services.values(), broker.site),
         {each.key for each in problems},
         cluster.offline,
     )
@@ -40,7 +40,7 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
         ],
         "more_durables": len(durables[ROWS:]),
         "singletons": [
-            {name: getattr(each, name) for name in ("name", "node", "idle_s", "checkpoint_age_s")}
+            {name: getattr(each, name) for name in ("name", "node", "renewed_s", "saved_s")}
             for each in broker.singletons[:ROWS]
         ],
         "sites": [

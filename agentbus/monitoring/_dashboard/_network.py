@@ -31,6 +31,7 @@ from ...transports._interface import Consumption, Headers, Inspecting, StoredMes
 from ._fleet import MISSES, Fleet, counted_failures
 from ._history_index import QUIET_S, RECENT, HistoryIndex, put_newest
 from ._incidents import SHOWN_S, Incidents
+from ._node_problems import count_replaced_nodes
 from ._pending import PendingWork
 
 if TYPE_CHECKING:
@@ -250,6 +251,7 @@ class NetworkFacts:
             if (count := service.dropped - before.dropped) > 0 and asked_s - (self.fleet.at_s or 0.0) <= QUIET_S:
                 self.history.count(HistoryEntry(kind="dropped", agent=service.name, count=count, at_s=asked_s))
         self.fleet.observe(services, expected, asked_s)
+        count_replaced_nodes(self.fleet, self.history)
         self.incidents.review(self.fleet.nodes(), asked_s)
         self.history.expire(asked_s)
 

@@ -6,13 +6,15 @@ program is named after the first agent that it hosts.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 from ..._inspection._problem_tracking import Problem
-from ..._subjects import node_of
+from ..._subjects import node_of, worker_name, worker_number
 from ...messaging._realm_event_history import HistoryEntry
 from ...messaging._site_placement import HUB
-from ._fleet import Fleet
+from ._fleet import GAP_S, Fleet
 from ._history_index import QUIET_S, HistoryIndex, detail_text, started_agents
 from ._incidents import Incidents
 
@@ -20,6 +22,7 @@ CRASH_LOOP = 3
 """This many crashes of one program are a crash loop."""
 SITE_S = 25.0
 """A node at a site is reported after this many seconds, so that a lost uplink is found first."""
+_GENERATED = re.compile(r"node-\d+-[0-9a-f]+")
 NODES: tuple[str, dict[str, str]] = ("nodes", {})
 
 
@@ -67,15 +70,15 @@ def _program(entry: HistoryEntry) -> str:
 
 
 def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEntry], now_s: float) -> Iterator[Problem]:
-    answering = fleet.nodes()
-    loops: dict[str, tuple[float, int]] = {}  # the start and the number of crashes, by program
+    answering, down = fleet.nodes(), {*vanished, *map(_lasting_name, vanished.values())}
+    loops: dict[str, tuple[float, int, str]] = {}  # the start, the number of crashes and a host, by program
     for (kind, node, _), series in history.series.items():
         latest = series.latest
         if kind != "crash" or series.count < 1 or now_s - latest.at_s > QUIET_S or (node, latest.epoch) in answering:
             continue
-        if (count := series.count + (node in vanished)) >= CRASH_LOOP:
-            since_s, before = loops.get(_program(latest), (series.since_s, 0))
-            loops[_program(latest)] = min(since_s, series.since_s), before + count
+        if (count := series.count + (node in down)) >= CRASH_LOOP:
+            since_s, before, host = loops.get(_program(latest), (series.since_s, 0, detail_text(latest, "host")))
+            loops[_program(latest)] = min(since_s, series.since_s), before + count, host
         yield Problem(
             key=f"crash/{node}/",
             title=f"Node {node} started again without an orderly stop",
@@ -84,37 +87,49 @@ def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEnt
             view=("history", {"q": node}),
             causes=(f"crash_loop/{_program(latest)}",),
         )
-    replaced = set[str]()
-    for program, runs in _runs_under_new_names(vanished).items():
-        if now_s - runs[-1].at_s <= QUIET_S:
-            loops.setdefault(program, (runs[0].at_s, len(runs)))
-        elif fleet.named(program):  # The loop is over, and its node names will never return.
-            replaced |= {node_of(entry.node) for entry in runs}
-    for program, (since_s, count) in loops.items():
-        title, view = f"The process of {program} keeps crashing", ("history", {"q": program})
-        yield Problem(key=f"crash_loop/{program}", title=title, since_s=since_s, count=count, view=view)
+    for program, (since_s, count, host) in loops.items():
+        yield Problem(
+            key=f"crash_loop/{program}",
+            title=f"The process of {program} keeps crashing",
+            since_s=since_s,
+            count=count,
+            error=f"Host: {host}" * bool(host),
+            view=("history", {"q": program}),
+        )
     for node, entry in vanished.items():
-        if node_of(node) not in replaced and (silence := fleet.vanished(node, entry.epoch)):
-            site = detail_text(entry, "site")
+        if silence := fleet.vanished(node, entry.epoch):
+            site, facts = detail_text(entry, "site"), {"Host": detail_text(entry, "host")}
+            facts["Agents"] = ", ".join(started_agents(entry)[:10])
             yield Problem(
                 key=f"vanished/{node}",
                 title=f"Node {node} has vanished",
                 since_s=silence.since_s,
                 count=silence.misses,
-                error=f"Its agents: {', '.join(agents[:10])}" if (agents := started_agents(entry)) else "",
+                error="\n".join(f"{name}: {text}" for name, text in facts.items() if text),
                 view=NODES,
                 own_for_s=SITE_S if site not in ("", HUB) else 0.0,
                 causes=(f"uplink/{site}", f"expired/{node_of(node)}", f"crash_loop/{_program(entry)}"),
             )
 
 
-def _runs_under_new_names(vanished: dict[str, HistoryEntry]) -> dict[str, list[HistoryEntry]]:
-    """Return the latest series of starts of each program that has vanished at least `CRASH_LOOP` times."""
-    series: dict[str, dict[str, HistoryEntry]] = {}
-    for entry in sorted(vanished.values(), key=lambda each: each.at_s):
-        if entry.kind == "started":
-            runs = series.setdefault(_program(entry), {})
-            if runs and entry.at_s - next(reversed(runs.values())).at_s > QUIET_S:
-                runs.clear()
-            runs[node_of(entry.node)] = entry
-    return {program: list(runs.values()) for program, runs in series.items() if len(runs) >= CRASH_LOOP}
+def count_replaced_nodes(fleet: Fleet, history: HistoryIndex) -> None:
+    """Count a vanished node with a generated name as crashed, if its program has started again on the same host."""
+    runs: dict[str, list[HistoryEntry]] = {}
+    for entry in history.running.values():
+        if _GENERATED.fullmatch(node_of(entry.node)) and detail_text(entry, "host"):
+            runs.setdefault(_lasting_name(entry), []).append(entry)
+    for name, entries in runs.items():
+        entries.sort(key=lambda entry: entry.epoch)
+        for at, entry in enumerate(entries):
+            if (silence := fleet.vanished(entry.node, entry.epoch)) is None:
+                continue
+            # A copy that started while this node still answered is not its successor.
+            after_s = silence.since_s - GAP_S if silence.agents else entry.at_s
+            if later := [each for each in entries[at + 1 :] if each.kind == "started" and each.at_s > after_s]:
+                del history.running[entry.node]
+                history.count(replace(entry, kind="crash", agent=name, at_s=later[0].at_s))
+
+
+def _lasting_name(entry: HistoryEntry) -> str:
+    """Return a name that all runs of a program on one host share."""
+    return worker_name(f"{_program(entry)}@{detail_text(entry, 'host')}", worker_number(entry.node))

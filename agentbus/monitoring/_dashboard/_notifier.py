@@ -31,6 +31,8 @@ Message = dict[str, Any]
 
 CHECK_S = 1.0
 TIMEOUT_S = 10.0
+SETTLE_S = 2.5
+"""A new problem is posted after this time, in which the next poll may find its cause."""
 OVER_S = 60.0
 """A problem that returns after this time is a new problem."""
 MAX_QUEUED = 1000
@@ -82,13 +84,15 @@ class WebhookNotifier:
             tasks.create_task(self._deliver(), name="dashboard: post new problems")
 
     async def _watch(self) -> None:
+        new: dict[str, float] = {}  # since when each problem has had no known cause
         while True:
             await self._facts.watch()
             problems, now_s, connected = self._problems(), time.time(), self._facts.node.transport.connected
+            new = {each.key: new.get(each.key, now_s) for each in problems if each.reported}
             for problem in problems if self._facts.polled else ():
                 if problem.key in self._seen_s:
                     self._seen_s[problem.key] = now_s
-                elif problem.reported and len(self._queued) < MAX_QUEUED:
+                elif now_s - new.get(problem.key, now_s) >= SETTLE_S and len(self._queued) < MAX_QUEUED:
                     self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
             for key, seen_s in list(self._seen_s.items()):
                 definition = DEFINITIONS.get(key.partition("/")[0])
@@ -106,26 +110,27 @@ class WebhookNotifier:
             self._save()
 
     async def _deliver(self) -> None:
-        failures = 0
+        """Each post has its own pauses, so that a post that the webhook refuses does not delay the others."""
+        retries: dict[str, tuple[float, int]] = {}  # the time of the next attempt, and the number of failures
         while True:
-            if not self._queued:
+            key = min(self._queued, key=lambda each: retries.get(each, (0.0, 0)), default="")
+            due_s, failures = retries.get(key, (0.0, 0))
+            if not key or due_s > time.monotonic():
                 await asyncio.sleep(CHECK_S / 4)
                 continue
-            key, message = next(iter(self._queued.items()))
-            error = await asyncio.to_thread(self._post, json.dumps(message).encode())
-            del self._queued[key]
-            if error:
-                if not failures:
+            message = self._queued[key]
+            if error := await asyncio.to_thread(self._post, json.dumps(message).encode()):
+                if not retries:
                     self._facts.node.log.error("a notification failed and will be retried", error=error)
                 self._facts.errors[SOURCE] = f"The webhook failed ({error}). The dashboard keeps trying."
-                self._queued[key] = message  # last, so that one rejected message does not block the others
-                await asyncio.sleep(backoff_s(failures, 1.0, 60.0))
-                failures += 1
+                retries[key] = time.monotonic() + backoff_s(failures, 1.0, 60.0), failures + 1
                 continue
-            failures, self._posted[key] = 0, message
+            self._posted[key] = self._queued.pop(key)
             if message["status"] == "resolved":
                 del self._posted[key], self._seen_s[key]
-            self._facts.errors.pop(SOURCE, None)
+            retries.pop(key, None)
+            if not retries:
+                self._facts.errors.pop(SOURCE, None)
             self._save()
 
     def _save(self) -> None:

@@ -61,7 +61,7 @@ class ProblemList:
                 key="broker/",
                 title="The broker refuses the dashboard" if refusal or expired else "The broker is not reachable",
                 since_s=facts.polled_s or 0.0,
-                error=str(refusal or "")[:1000],
+                error=str(refusal or f"No server answers at {transport.url}.")[:1000],
                 view=VIEW,
                 own_remedy="Check the dashboard's credentials." if refusal or expired else "",
                 causes=(f"expired/{facts.node.name}",),

@@ -94,7 +94,7 @@ class _RealmCollector:
 
     def _durables(self) -> Iterator[Metric]:
         broker, now_s = self._facts.broker, time.time()
-        durables, subscribed = broker.durables, subscribers(self._facts.fleet.services.values())
+        durables, subscribed = broker.durables, subscribers(self._facts.fleet.services.values(), broker.site)
         ages = [max(0.0, now_s - each.oldest_s) if each.oldest_s else None if each.waiting else 0 for each in durables]
         for name, text, values in (
             ("waiting_events", "Durable events that are not handled yet.", [each.waiting for each in durables]),
@@ -105,5 +105,5 @@ class _RealmCollector:
             yield self._gauge(f"durable_{name}", text, ("durable",), zip(names, values, strict=True))
         held = (((each.name,), bool(each.node)) for each in broker.singletons)
         yield self._gauge("singleton_up", "Whether a node holds the singleton's lease.", ("agent",), held)
-        saved = (((each.name,), each.checkpoint_age_s) for each in broker.singletons)
+        saved = (((each.name,), each.saved_s and max(0.0, now_s - each.saved_s)) for each in broker.singletons)
         yield self._gauge("singleton_checkpoint_age_seconds", "The age of the newest checkpoint.", ("agent",), saved)

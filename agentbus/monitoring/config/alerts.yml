@@ -10,16 +10,14 @@ groups:
         labels: {"severity": "critical"}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the broker."
-          description: "If the nodes cannot reach the broker either, no messages are delivered."
-          remedy: "Start the servers, or repair the network between them and the dashboard."
+          remedy: "Check the broker and the node's network. The node's /readyz reports an expired identity."
       - alert: AgentbusDashboardDown
         expr: "up == 0 and on (job, instance) max_over_time(agentbus_realm_connected[1d])"
         for: 1m
         labels: {"severity": "warning"}
         annotations:
           summary: "The dashboard on {{ $labels.instance }} does not answer, so the realm's alerts cannot fire."
-          description: "Problems that appear in these facts are not reported."
-          remedy: "Fix the cause that the error names."
+          remedy: "Start agentbus dashboard, or correct the token with which Prometheus scrapes it."
       - alert: AgentbusEventsLost
         expr: "agentbus_lost_events_total > 0"
         labels: {"severity": "critical"}
@@ -128,196 +126,196 @@ groups:
   - name: agentbus-realm
     rules:
       - alert: AgentbusBrokerUnreachable
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"broker\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"broker\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "If the nodes cannot reach the broker either, no messages are delivered."
           remedy: "Start the servers, or repair the network between them and the dashboard."
       - alert: AgentbusMonitoringIncomplete
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"unreadable\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"unreadable\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Problems that appear in these facts are not reported."
           remedy: "Fix the cause that the error names."
       - alert: AgentbusServerDown
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"server\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"server\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The cluster stops storing data when it has lost half of its servers."
           remedy: "Start the server. If it is running, read its log, and check its routes and its free disk space."
       - alert: AgentbusStreamUnavailable
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"unavailable\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"unavailable\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Nothing can be stored in the stream, or read from it."
           remedy: "Start the servers that hold the stream's replicas. agentbus cluster lists them."
       - alert: AgentbusTooFewReplicas
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"replicas\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"replicas\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The loss of one server can stop these streams, or lose their data."
           remedy: "Add replicas with agentbus cluster --replicas 3."
       - alert: AgentbusUplinkDown
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"uplink\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"uplink\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Durable events wait in the outboxes. Requests and live events do not cross the uplink."
           remedy: "Check the site's server and its network. agentbus site ls shows the uplinks."
       - alert: AgentbusExpiresSoon
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"expiry\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"expiry\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "After that date, the broker and the nodes that use it cannot connect to each other."
           remedy: "Renew it. agentbus doctor DIR lists the commands."
       - alert: AgentbusExpired
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"expired\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"expired\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The broker and the nodes that use it cannot connect to each other."
           remedy: "Renew it. agentbus doctor DIR lists the commands."
       - alert: AgentbusNoSubscriber
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"no_subscriber\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"no_subscriber\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The events are dropped when the stream reaches its size limit or its age limit."
           remedy: "Start an agent with this durable name. If the name is no longer used, run agentbus durable rm NAME."
       - alert: AgentbusEventsAtRisk
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"at_risk\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"at_risk\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The stream drops its oldest events at its limits, whether or not they were handled."
           remedy: "Start more subscribers, or enlarge the stream with agentbus cluster --max-bytes log=SIZE."
       - alert: AgentbusEventsLost
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"lost\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"lost\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "These events will not be delivered. More events may have been lost than were counted."
           remedy: "Publish the events again. Then raise the stream's limits, or start more subscribers."
       - alert: AgentbusMessagesDropped
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"dropped\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"dropped\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "A mailbox was full, or a sender exceeded its rate limit."
           remedy: "Start more instances of the agent, enlarge its mailbox, or make the events durable."
       - alert: AgentbusBacklogGrows
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"backlog\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"backlog\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Messages arrive faster than the handlers finish."
           remedy: "Speed up the handler, raise its concurrency, or start more instances of the agent."
       - alert: AgentbusCannotStore
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"cannot_store\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"cannot_store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's durable events, checkpoints or sessions are not stored."
           remedy: "If the stream is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers."
       - alert: AgentbusCheckpointOld
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"checkpoint\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"checkpoint\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "A crash would lose or repeat the agent's work since its last checkpoint."
           remedy: "Remove the cause of the error. Without an error, look for a handler that does not return."
       - alert: AgentbusSingletonNotRunning
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"singleton\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"singleton\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Requests to the agent fail, and its durable events wait."
           remedy: "Start a node with this agent. If one is running, its log shows why the agent cannot start."
       - alert: AgentbusCrashLoop
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"crash_loop\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"crash_loop\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The process is killed or crashes soon after each start, so it does little or no work."
           remedy: "Read the log and the exit status of the process. SIGKILL often means that it ran out of memory."
       - alert: AgentbusNodeCrashed
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"crash\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"crash\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node runs again. Its live messages and unsaved state were lost."
           remedy: "Read the log and the exit status of the earlier process."
       - alert: AgentbusNodeVanished
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"vanished\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"vanished\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The process has died or hangs, or its network is down."
+          description: "The process has died or hangs, its network is down, or its identity was revoked."
           remedy: "Check the process and its machine. If the node will not return, dismiss this problem."
       - alert: AgentbusNodeFaulty
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"fault\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"fault\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's agents get less work, or none, until the fault is healed."
           remedy: "Follow the steps of healing on the Nodes page, or with agentbus heal."
       - alert: AgentbusAgentGivenUp
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"given_up\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"given_up\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The agent handles no messages on this node."
           remedy: "Fix the error, and restart the node."
       - alert: AgentbusHandlersFail
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"failure\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"failure\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The handler's requests fail. Its durable events are retried, and then become dead letters."
           remedy: "Fix the error that the traceback shows. Then retry the dead letters, if there are any."
       - alert: AgentbusAgentRestarts
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"restart\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"restart\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Each restart resets the agent's state, and cancels its running handlers."
           remedy: "Fix the error that the traceback shows."
       - alert: AgentbusEventsRetried
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"retried\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"retried\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The events become dead letters after their last attempt."
           remedy: "Fix the error, or the service that the handler calls."
       - alert: AgentbusDeadLetters
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"dead\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"dead\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "These durable events have failed in all their attempts, and wait for you."
           remedy: "Fix the handler, and then retry or drop the letters, here or with agentbus dead."
       - alert: AgentbusToolFails
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"tool_failure\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"tool_failure\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The turns that need this tool fail, or continue without its result."
           remedy: "Check the tool and the services that it calls."
       - alert: AgentbusModelFails
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"model_failure\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"model_failure\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The turns that need this model fail, or continue without its result."
           remedy: "Check the model and the services that it calls."
       - alert: AgentbusBudgetNearlySpent
-        expr: "max by (realm, kind, title) (agentbus_realm_problem{kind=\"budget\"})"
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"budget\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."

@@ -1,7 +1,7 @@
 // The view of the broker: durable names, servers, sites, singletons, streams and expiry dates.
 
 import { h } from "./dom.js";
-import { agentLink, badge, clock, duration, empty, heading, number, plural, searchForm, section, table } from "./parts.js";
+import { agentLink, ago, badge, clock, duration, empty, heading, number, plural, searchForm, section, table } from "./parts.js";
 
 const TROUBLES = { lost: "lost events", at_risk: "at risk", no_subscriber: "no subscriber" };
 const NOTICE_S = 30 * 86400;
@@ -41,8 +41,8 @@ const site = (row) => [
 
 const singleton = (row) => [
   agentLink(row.name),
-  row.node || `none for ${duration(row.idle_s)}`,
-  row.checkpoint_age_s == null ? "–" : `${duration(row.checkpoint_age_s)} ago`,
+  row.node || `none for ${duration(clock.now - row.renewed_s)}`,
+  row.saved_s == null ? "–" : ago(row.saved_s),
 ];
 
 const stream = (row) => [
