@@ -16,6 +16,8 @@ NOTICE_S = 30 * 86400
 """An expiry is a problem this many seconds before its date."""
 RETIRED_S = 86400
 """A singleton without a standby and without waiting events counts as retired after this many seconds."""
+MAJORITY = "unavailable/cluster"
+STALLED_S = 60
 CUT_OFF_S = 30
 """An uplink explains a stale lease if both fell silent within this many seconds."""
 VIEW: tuple[str, dict[str, str]] = ("broker", {})
@@ -49,6 +51,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     subscribed = subscribers(services, broker.site)
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed)
+        yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
     yield from _singletons(broker, services, now_s)
     for uplink in broker.uplinks:
         if uplink.link == "down":
@@ -73,7 +76,19 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
     offline = [server for server in cluster.servers if server.name in cluster.offline]
     for server in offline:
         error = "It has answered, but its replicas do not. Its disk may be full." if server.online else ""
-        yield Problem(key=f"server/{server.name}", title=f"Server {server} is offline", error=error, view=VIEW)
+        yield Problem(
+            key=f"server/{server.name}", title=f"Server {server} is offline", error=error, view=VIEW, causes=(MAJORITY,)
+        )
+    if offline and 2 * len(offline) >= len(cluster.servers):
+        yield Problem(
+            key=MAJORITY,
+            title="The cluster has lost its majority",
+            count=len(cluster.streams),
+            error=f"Offline: {_listed([str(each) for each in offline])}",
+            view=VIEW,
+            own_remedy="Start the offline servers.",
+            own_for_s=10,
+        )
     if leaderless := [stream.name for stream in cluster.streams if not stream.leader]:
         yield Problem(
             key="unavailable/",
@@ -110,7 +125,33 @@ def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
             error=f"The oldest event is close to the stream's limit {durable.at_risk}.",
             view=VIEW,
             own_remedy=remedy if durable.at_risk != "max_bytes" else "",
-            causes=(f"no_subscriber/{name}", f"retried/{name}", f"backlog/durable/{name}"),
+            causes=(f"no_subscriber/{name}", f"stalled/{name}", f"retried/{name}", f"backlog/durable/{name}"),
+        )
+
+
+def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Iterator[Problem]:
+    """One long handler is normal, and so is a wait for a retry. Events must be waiting behind the handler."""
+    if durable.oldest_s is None or not any(each.queued or each.durables[durable.name].waiting for each in agents):
+        return
+    times = (one.busy_s / max(1, one.handled + one.failed) for each in agents for one in each.counters.values())
+    since_s, agent, name = max(durable.oldest_s, durable.settled_s), agents[0].name, durable.name
+    if now_s - since_s >= max(STALLED_S, 3 * max(times, default=0.0)):
+        yield Problem(
+            key=f"stalled/{name}",
+            title=f"{agent} finishes no events of {name}",
+            since_s=since_s,
+            count=durable.waiting,
+            agent=agent,
+            view=("agent", {"name": agent}),
+            causes=(
+                MAJORITY,
+                "unavailable/",
+                f"restart/{agent}/",
+                f"retried/{name}",
+                f"checkpoint/{agent}",
+                f"backlog/durable/{name}",
+                f"backlog/mailbox/{agent}",
+            ),
         )
 
 
@@ -131,7 +172,7 @@ def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: fl
                 key=f"singleton/{name}",
                 title=f"The singleton {name} runs nowhere",
                 since_s=singleton.renewed_s,
-                causes=tuple(f"uplink/{each.site}" for each in cut_off),
+                causes=(MAJORITY, "unavailable/", *(f"uplink/{each.site}" for each in cut_off)),
                 error=f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it.",
                 agent=name,
                 view=VIEW,

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from time import time
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._subjects import type_name
 from ..errors import StorageFailed
@@ -44,10 +44,11 @@ class DurableStatus:
         waiting: The events that are not handled yet, including those that are running or wait for a retry.
         oldest_s: When the oldest of those events was stored, or None if there is none or it was not fetched.
         active_s: When a subscriber last received or acknowledged an event, or 0 if that is unknown.
+        settled_s: When a subscriber last finished an event, or 0 if that is unknown.
         pulling: Whether a subscriber is asking for events. A busy subscriber does not ask.
         singleton: The agent whose checkpoint holds the position, or an empty string.
         at_risk: The limit of the log that will soon drop waiting events, or an empty string.
-        lost: A lower bound for the events that the log has dropped unhandled since the previous read.
+        lost: The events that are known to have been dropped unhandled since the previous read.
     """
 
     name: str
@@ -56,6 +57,7 @@ class DurableStatus:
     waiting: int = 0
     oldest_s: float | None = None
     active_s: float = 0.0
+    settled_s: float = 0.0
     pulling: bool = False
     singleton: str = ""
     at_risk: str = ""
@@ -79,8 +81,18 @@ class _Position:
     undelivered: int
     progress: object
     active_s: float
+    settled_s: float
     pulling: bool
     singleton: str = ""
+
+
+class _Waiting(NamedTuple):
+    """The undelivered `events` of a position at one read, which had sequence numbers from `first` to `last`."""
+
+    progress: object
+    first: int
+    last: int
+    events: int
 
 
 class DurableNames:
@@ -92,7 +104,7 @@ class DurableNames:
         self._fetches = 0
         self._events: dict[tuple[tuple[str, ...], int], Event] = {}  # the first event after a position
         self._used: set[tuple[tuple[str, ...], int]] = set()
-        self._next: dict[str, tuple[object, int]] = {}  # the progress and the next undelivered event of each position
+        self._next: dict[str, _Waiting] = {}
 
     async def read(self, singletons: Sequence[SingletonStatus]) -> list[DurableStatus]:
         """Return all durable names in alphabetical order. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
@@ -123,7 +135,7 @@ class DurableNames:
             status.types += [kind] if kind and kind not in status.types else []
             status.consumers += [position.name] if position.name in stored else []
             await self._add(status, position, log, clock_offset_s)
-            status.lost += await self._has_lost(position, previous.get(position.name), log)
+            status.lost += await self._count_lost(position, previous.get(position.name), log)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
         return [found[name] for name in sorted(found)]
 
@@ -133,6 +145,8 @@ class DurableNames:
         status.singleton = status.singleton or position.singleton
         if position.active_s:
             status.active_s = max(status.active_s, position.active_s + clock_offset_s)
+        if position.settled_s:
+            status.settled_s = max(status.settled_s, position.settled_s + clock_offset_s)
         if not position.unsettled + position.undelivered:
             return
         after = position.settled if position.unsettled else position.delivered
@@ -141,13 +155,16 @@ class DurableNames:
             status.oldest_s = min(stored_s, status.oldest_s or stored_s)
             status.at_risk = status.at_risk or _nearest_limit(oldest, log)
 
-    async def _has_lost(self, position: _Position, previous: tuple[object, int] | None, log: Json) -> bool:
+    async def _count_lost(self, position: _Position, previous: _Waiting | None, log: Json) -> int:
         """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
+        first, last = log["state"]["first_seq"], log["state"]["last_seq"]
         if position.progress is None:
-            return False
+            return 0
         if position.undelivered and (event := await self._first_after(position.filters, position.delivered, log)):
-            self._next[position.name] = position.progress, event[0]
-        return previous is not None and previous[0] == position.progress and previous[1] < log["state"]["first_seq"]
+            self._next[position.name] = _Waiting(position.progress, event[0], last, position.undelivered)
+        if previous is None or previous.progress != position.progress or previous.first >= first:
+            return 0
+        return max(1, previous.events - max(0, previous.last + 1 - first))  # The rest may all be its own.
 
     async def _first_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> Event | None:
         """Return the first event after a position, or None if there is none or this read has fetched enough."""
@@ -176,6 +193,7 @@ class DurableNames:
                 undelivered=await self._count_after(each.filters, each.after, log),
                 progress=None if singleton.node else singleton.revision,  # A holder reads ahead of its checkpoint.
                 active_s=0.0,
+                settled_s=_seconds(log["ts"]) - (time() - (singleton.saved_s or time())),
                 pulling=bool(singleton.node),
                 singleton=singleton.name,
             )
@@ -221,6 +239,7 @@ def _consumer_position(info: Json) -> _Position:
         undelivered=info["num_pending"],
         progress=(info["created"], delivered["consumer_seq"]),
         active_s=max(active, default=0.0),
+        settled_s=_seconds(settled["last_active"]) if "last_active" in settled else 0.0,
         pulling=bool(info["num_waiting"] or info.get("push_bound")),
     )
 

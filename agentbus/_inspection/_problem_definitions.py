@@ -122,13 +122,13 @@ DEFINITIONS = {
     ),
     "unavailable": ProblemDefinition(
         label="Stream",
-        condition="A stream has no leader.",
-        explanation="Nothing can be stored in the stream, or read from it.",
+        condition="A stream has no leader, or the cluster has lost its majority.",
+        explanation="Nothing can be stored in the affected streams, or read from them.",
         remedy="Start the servers that hold the stream's replicas. agentbus cluster lists them.",
         alert="AgentbusStreamUnavailable",
         source="Servers",
         unit="stream",
-        for_s=20,
+        for_s=15,
     ),
     "replicas": ProblemDefinition(
         label="Replicas",
@@ -197,7 +197,7 @@ DEFINITIONS = {
         remedy="Publish the events again. Then raise the stream's limits, or start more subscribers.",
         alert="AgentbusEventsLost",
         source="History",
-        unit="counted event",
+        unit="event",
         dismissible=True,
         node_rules=(
             NodeRule(
@@ -249,6 +249,18 @@ DEFINITIONS = {
                 600,
             ),
         ),
+    ),
+    "stalled": ProblemDefinition(
+        label="Stalled",
+        condition="Events queue for a running subscriber that has finished none for a minute, and for three times its "
+        "mean time.",
+        explanation="A handler probably hangs, for example in a call that has no timeout.",
+        remedy="Find what the handler waits for, and restart its node. If this is normal, dismiss the problem.",
+        alert="AgentbusSubscriberStalled",
+        source="Durable names",
+        unit="waiting event",
+        for_s=15,
+        dismissible=True,
     ),
     "cannot_store": ProblemDefinition(
         label="Storage",

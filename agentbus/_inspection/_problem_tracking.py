@@ -59,7 +59,7 @@ class Problem:
     @property
     def amount(self) -> str:
         unit = self.definition.unit
-        return f"{self.count:,} {unit}{'s' * (self.count != 1)}" if unit else ""
+        return f"{'at least ' * (self.kind == 'lost')}{self.count:,} {unit}{'s' * (self.count != 1)}" if unit else ""
 
     @property
     def summary(self) -> str:

@@ -13,7 +13,9 @@ number of the previous piece, and the letter holds the number of the last.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import sysconfig
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import PurePath
@@ -45,7 +47,7 @@ from ._inbound_message import header
 from ._large_message_receiver import LargeJob
 from ._realm_event_history import error_fields
 from ._sending_port import Port
-from ._serialization import ReturnedEvent
+from ._serialization import ReturnedEvent, clip
 
 _OWN = "Agentbus-Dead-"
 _REST = "rest"
@@ -59,6 +61,7 @@ HEAD = 1024
 """The maximum bytes of the headers of a piece."""
 TRACEBACK_BYTES = 8000
 """The maximum size of a stored traceback. It is also at most an eighth of the broker's size limit."""
+_LIBRARIES = (*map(sysconfig.get_path, ("stdlib", "purelib")), f"{PurePath(__file__).parents[1]}{os.sep}")
 _UNQUOTED = punctuation.replace("%", "") + " "
 
 
@@ -78,7 +81,8 @@ class DeadLetter:
         sequence: The event's sequence number in the log.
         body: The event's stored body.
         headers: The event's stored headers.
-        raised_at: The line that raised the error, such as ``billing.py:42 in Billing.invoice``. Empty in letters of
+        raised_at: The innermost line of the application in the traceback, such as ``billing.py:42 in Billing.invoice``.
+        Empty in letters of
             older releases, and if no code raised the error.
         traceback: The last 8,000 bytes of the error's traceback, without local variables. Empty in letters of older
             releases.
@@ -103,7 +107,7 @@ async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: 
     store, subjects = port.bus.transport.store, port.bus.subjects
     # Drop the NATS headers. The dead-letter stream would act on them, such as on an id or an expected sequence.
     headers = {name: value for name, value in (job.headers or {}).items() if not name.lower().startswith("nats-")}
-    headers[DEAD_REASON] = " ".join(f"{type(error).__name__}: {said(error)}".split())[:400]
+    headers[DEAD_REASON] = clip(" ".join(f"{type(error).__name__}: {said(error)}".split())[:400])
     headers[DEAD_BEHAVIOR] = behavior
     headers[DEAD_ATTEMPTS] = str(attempts)
     headers[DEAD_SEQUENCE] = str(job.sequence)
@@ -131,10 +135,13 @@ def _origin_headers(error: BaseException, limit: int) -> dict[str, str]:
     stack = error_fields(error)["stack"] if error.__traceback__ else ""
     while isinstance(error, BaseExceptionGroup):  # All errors of a `TaskGroup` would share one line of asyncio.
         error = cast("BaseExceptionGroup[BaseException]", error).exceptions[0]
+    # The user's own line says more than the line of a library that it has called.
+    frames = list(walk_tb(error.__traceback__))
+    own = [each for each in frames if not each[0].f_code.co_filename.startswith(_LIBRARIES)]
     # The folder is left out, because it differs between machines and between deployments.
     places = [
         f"{PurePath(frame.f_code.co_filename).name}:{line} in {frame.f_code.co_qualname}"[:200]
-        for frame, line in list(walk_tb(error.__traceback__))[-1:]
+        for frame, line in (own or frames)[-1:]
     ]
     texts = {DEAD_RAISED_AT: "".join(places), DEAD_TRACEBACK: stack}
     encoded = {name: quote(text, _UNQUOTED, errors="replace") for name, text in texts.items()}

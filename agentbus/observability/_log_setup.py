@@ -112,9 +112,10 @@ def _add_handler_fields(_logger: WrappedLogger, _method: str, event: EventDict) 
 def _add_extra(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Add the values of `logging`'s ``extra=``. A key that the format needs for itself gets the prefix ``extra_``."""
     record: logging.LogRecord = event["_record"]
+    reserved = _RESERVED | log_fields().keys()
     for key, value in record.__dict__.items():
         if key not in _RECORD_ATTRIBUTES:
-            event[f"extra_{key}" if key in _RESERVED else str(key)] = value
+            event[f"extra_{key}" if key in reserved else str(key)] = value
     return event
 
 

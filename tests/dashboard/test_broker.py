@@ -1,6 +1,7 @@
 """The observer of a real broker, and the problems, notifications, metrics and commands that it feeds."""
 
 import asyncio
+import json
 import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -10,7 +11,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from agentbus import Agent, Context, Message, Node, StreamLimits, on
-from agentbus._inspection import _problem_tracking
+from agentbus._inspection import _broker_problems, _problem_tracking
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._queries import CommandConnection
@@ -139,7 +140,7 @@ async def test_a_full_stream_is_a_problem_only_with_unhandled_events(server):
         (0, "", 0),
         (2, "", 0),
         (17, "max_messages", 0),
-        (20, "max_messages", 1),
+        (20, "max_messages", 7),
     ]
     assert found[0].types == ["observed_shop.Sale"]
 
@@ -252,6 +253,8 @@ async def test_a_dead_server_and_a_stream_with_one_replica_are_problems(tmp_path
             assert (await act(page, "dismiss", key="replicas/")).is_success
             cluster.kill(index)
             await view(page, "problems", lambda v: list(cards(v)) == [f"server/server-{index}"])
+            cluster.kill(max({0, 1, 2} - {index, min(holders)}))
+            await view(page, "problems", lambda v: list(cards(v)) == ["unavailable/cluster"])
 
 
 @pytest.mark.slow
@@ -313,7 +316,7 @@ async def test_durable_lists_names_and_deletes_one_after_asking(server):
         for name, answer, status, text in (
             ("book", "y\n", 2, "did you mean 'books'?"),
             ("totals", "y\n", 1, "checkpoint of the singleton totals"),
-            ("books", "", 1, "It has 4 unhandled events. Delete books?"),
+            ("books", "", 1, "books has 4 unhandled events. Delete this durable name?"),
             ("books", "y\n", 0, "Deleted books"),
         ):
             ended = await agentbus("durable", "rm", name, *link, stdin=answer)
@@ -328,3 +331,34 @@ async def test_an_identity_that_its_program_renews_is_not_reported_as_expiring(t
             history = node.bus.shared(HistoryWriter)
             await until(lambda: history.expiries is not list)
             assert history.expiries() == []
+
+
+async def test_a_handler_that_hangs_is_a_problem_if_events_wait_behind_it(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(_broker_problems, "STALLED_S", 0.0)
+    books = Books()
+    books.free.clear()
+    async with Node(server.url, realm="shop", agents=[books]) as node, opened(tmp_path, server.url) as page:
+        await sell(node, 1)
+        await view(page, "broker", lambda v: [each["waiting"] for each in v["durables"]] == [1])
+        facts = page.dashboard.facts
+        assert list(_broker_problems.broker_problems(facts.broker, facts.fleet.services.values(), time.time())) == []
+        await sell(node, 2)
+        await view(page, "problems", lambda v: cards(v) == {"stalled/books": []})
+        books.free.set()
+        await view(page, "problems", lambda v: not v["problems"])
+
+
+async def test_a_dead_letter_names_the_own_line_and_survives_a_lone_surrogate():
+    class Parser(Agent):
+        @on(Sale, durable="parser", max_deliver=1)
+        async def parse(self, sale: Sale, ctx: Context) -> None:
+            if sale.number:
+                json.loads("{")
+            raise ValueError("no file \udcff")
+
+    async with Node("memory://", agents=[Parser()]) as node:
+        await sell(node, 2)
+        await until(lambda: node.agent_statistics("parser").behaviors["parse"].dead_lettered == 2)
+        letters = await node.dead_letters.ls()
+    assert [each.reason.split(":")[0] for each in letters] == ["ValueError", "JSONDecodeError"]
+    assert [each.raised_at.split(":")[0] for each in letters] == ["test_broker.py"] * 2

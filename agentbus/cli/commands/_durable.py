@@ -55,17 +55,17 @@ def execute(arguments: Namespace) -> int:
     if arguments.json:
         record({"name": removed.name, "waiting": removed.waiting, "outcome": "deleted"})
     else:
-        line(f"Deleted {removed.name}. {_backlog(removed)}")
+        line(f"Deleted {removed.name}, which had {_backlog(removed)}.")
     return 0
 
 
 def _confirmed(durable: DurableStatus) -> bool:
-    note(f"{_backlog(durable)} Delete {durable.name}? [y/N]")
+    note(f"{durable.name} has {_backlog(durable)}. Delete this durable name? [y/N]")
     return sys.stdin is not None and sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _backlog(durable: DurableStatus) -> str:
-    return f"It has {durable.waiting:,} unhandled event{'s' * (durable.waiting != 1)}."
+    return f"{durable.waiting:,} unhandled event{'s' * (durable.waiting != 1)}"
 
 
 async def _read(link: CommandConnection, realm: str) -> list[tuple[DurableStatus, list[str]]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 from ..._inspection._problem_tracking import Problem
 from ._fleet import MIN_BACKLOG, TREND_S, Fleet, QueueTrend
@@ -36,8 +37,9 @@ def agent_problems(
             title=f"Events of {name} were lost",
             since_s=losses.since_s,
             count=max(losses.by_reporter.values()),
+            error=f"The last loss was found at {datetime.fromtimestamp(losses.latest_s, UTC):%H:%M:%S} UTC.",
             view=("broker", {}),
-            causes=(f"no_subscriber/{name}", f"at_risk/{name}", f"backlog/durable/{name}"),
+            causes=(f"no_subscriber/{name}", f"stalled/{name}", f"at_risk/{name}", f"backlog/durable/{name}"),
         )
     for service in fleet.services.values():
         if outage := service.outages.get("checkpoint"):
@@ -146,8 +148,12 @@ def _queues(
 
 
 def _slowest_handler(trend: QueueTrend, elapsed_s: float) -> str:
-    """Describe where the agent's time has gone while its backlog has grown. Only finished handlers report their time."""
+    """Describe where the agent's time has gone while its backlog grew. Only finished handlers report their time."""
     name, (count, busy_s) = max(trend.work.items(), key=lambda each: each[1][1], default=("", (0, 0.0)))
     if not count or busy_s < elapsed_s / 10:
-        return f"The handlers of {trend.agent} have finished almost no work for {elapsed_s:.0f} s. One of them may hang."
-    return f"{trend.agent}.{name} has taken {busy_s / count * 1000:,.0f} ms for each message while the backlog has grown."
+        return (
+            f"The handlers of {trend.agent} have finished almost no work for {elapsed_s:.0f} s. One of them may hang."
+        )
+    return (
+        f"{trend.agent}.{name} has taken {busy_s / count * 1000:,.0f} ms for each message while the backlog has grown."
+    )

@@ -177,7 +177,7 @@ class HistoryIndex:
             case "action" if detail_text(entry, "action") == "dismiss":
                 self.dismiss(detail_text(entry, "problem"), entry.at_s)
             case "lost":
-                self.count_loss(entry.name[:200], entry.node, entry.count, entry.at_s)
+                self._count_loss(entry.name[:200], entry.node, entry.count, entry.at_s)
             case kind if kind in FAILURES:
                 self.count(entry)
             case _:
@@ -193,7 +193,7 @@ class HistoryIndex:
         series.latest = entry
         put_newest(self.series, key, series, MAX_KEYS)
 
-    def count_loss(self, durable: str, reporter: str, count: int, at_s: float) -> None:
+    def _count_loss(self, durable: str, reporter: str, count: int, at_s: float) -> None:
         """Add lost events."""
         losses = self.losses.get(durable) or Losses(at_s)
         losses.latest_s = max(losses.latest_s, at_s)

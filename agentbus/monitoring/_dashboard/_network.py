@@ -24,7 +24,7 @@ from ..._inspection._queries import CommandConnection
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
-from ...messaging._realm_event_history import HistoryEntry, ensure_history, follow_history, history_spec
+from ...messaging._realm_event_history import HistoryEntry, HistoryWriter, ensure_history, follow_history, history_spec
 from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from ...transports._interface import Consumption, Headers, Inspecting, StoredMessage
@@ -137,8 +137,9 @@ class NetworkFacts:
         self._tasks.append(self._loop.create_task(work, name=f"dashboard: {name}"))
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        # Repeat, because `asyncio.wait_for`, which nats-py uses to connect, can swallow a cancellation on Python 3.11.
+        while running := [task for task in self._tasks if task.cancel()]:
+            await asyncio.wait(running, timeout=1.0)
         await asyncio.gather(*self._tasks, return_exceptions=True)
         if self._reading is not None:
             self._reading.stop()
@@ -210,7 +211,7 @@ class NetworkFacts:
         self.errors |= self.broker.unreadable
         for durable in self.broker.durables if "Durable names" not in self.errors else ():
             if durable.lost:
-                self.history.count_loss(durable.name, "", durable.lost, time.time())
+                self.node.bus.shared(HistoryWriter).add("lost", name=durable.name, count=durable.lost)
 
     # -- discovery ---------------------------------------------------------------------------------------------------
 

@@ -55,8 +55,14 @@ class _RealmCollector:
         yield gauge("problem", "The count of each current problem, without its effects.", ("kind", "title"), listed)
         if self._has("Agents"):
             yield gauge("nodes", "Nodes with agents that answer.", (), [((), len(facts.fleet.nodes()))])
+        if self._has("Servers") or (
+            self._connected and facts.broker.cluster.error
+        ):  # Servers answer without a majority.
+            offline = facts.broker.cluster.offline
+            up = (((each.name,), each.name not in offline) for each in facts.broker.cluster.servers)
+            yield gauge("server_up", "Whether a server and its replicas answer.", ("server",), up)
         if self._has("Servers"):
-            yield from self._servers()
+            yield from self._streams()
         if self._has("Durable names"):
             yield from self._durables()
         if self._has("Sites"):
@@ -68,11 +74,8 @@ class _RealmCollector:
         dates = (((each.subject,), each.expires_s) for each in expiries(facts))
         yield gauge("expiry_timestamp_seconds", "When a certificate or an identity expires.", ("subject",), dates)
 
-    def _servers(self) -> Iterator[Metric]:
+    def _streams(self) -> Iterator[Metric]:
         cluster = self._facts.broker.cluster
-        offline = cluster.offline
-        up = (((each.name,), each.name not in offline) for each in cluster.servers)
-        yield self._gauge("server_up", "Whether a server and its replicas answer.", ("server",), up)
         for name, text, values in (
             ("messages", "Messages in a stream.", [each.messages for each in cluster.streams]),
             ("bytes", "The size of a stream.", [each.bytes for each in cluster.streams]),

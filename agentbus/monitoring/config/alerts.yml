@@ -151,7 +151,7 @@ groups:
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "Nothing can be stored in the stream, or read from it."
+          description: "Nothing can be stored in the affected streams, or read from them."
           remedy: "Start the servers that hold the stream's replicas. agentbus cluster lists them."
       - alert: AgentbusTooFewReplicas
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"replicas\"}[2m]))"
@@ -216,6 +216,13 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Messages arrive faster than the handlers finish."
           remedy: "Speed up the handler, raise its concurrency, or start more instances of the agent."
+      - alert: AgentbusSubscriberStalled
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"stalled\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "A handler probably hangs, for example in a call that has no timeout."
+          remedy: "Find what the handler waits for, and restart its node. If this is normal, dismiss the problem."
       - alert: AgentbusCannotStore
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"cannot_store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

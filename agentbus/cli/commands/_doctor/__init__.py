@@ -196,7 +196,7 @@ async def _check_broker(
     if not isinstance(link.transport, NatsTransport):
         return
     broker = BrokerObserver(link, realm, realm_file, max(arguments.timeout, LIST_S))
-    services, _ = await asyncio.gather(_services(link, arguments.timeout), broker.read(PARTS[:3]))
+    services, _ = await asyncio.gather(_services(link, arguments.timeout, "STATS"), broker.read(PARTS[:3]))
     for error, parts in broker.blind_spots().items():
         if broker.denied:
             yield _not_permitted(parts, "the JetStream API", realm_folder=bool(arguments.folder))
@@ -266,9 +266,9 @@ async def _has_agents(link: CommandConnection, realm: str, timeout_s: float) -> 
     return any(service.realm == realm for service in await _services(link, timeout_s))
 
 
-async def _services(link: CommandConnection, timeout_s: float) -> list[Service]:
+async def _services(link: CommandConnection, timeout_s: float, verb: str = "PING") -> list[Service]:
     with suppress(Unauthorized):  # `_check_nodes` reports this
-        return list(read_services(await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census()), ()))
+        return read_services((), await link.collect(f"$SRV.{verb}", timeout_s=timeout_s, census=Census()))
     return []
 
 
