@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -18,12 +19,15 @@ from ._clients import Client
 from ._draining import Drain, interrupted
 from ._endings import Ending
 from ._oauth import User
-from ._quota import Quotas, SessionUse
+from ._quota import ENTRY_BYTES, Quotas, SessionUse
 
 if TYPE_CHECKING:
     from .. import BehaviorDescription
 
 R = TypeVar("R", bound=Message)
+
+LOGGED_S = 7 * 86_400
+"""Seconds for which the realm's log stores an event by default."""
 
 
 class Caller:
@@ -57,14 +61,18 @@ class Caller:
 class Call(Generic[R]):
     """A request to an agent. Use it like an `Answer`. It is sent when its block is entered."""
 
-    def __init__(self, answer: Answer[R], drain: Drain | None = None, storage: _StorageUse | None = None) -> None:
+    def __init__(
+        self, answer: Answer[R], drain: Drain | None = None, storage: Sequence[_StorageUse | _TurnUse] = ()
+    ) -> None:
         self._answer, self._drain, self._storage = answer, drain, storage
         self._requests: list[Any] = []
+        self._reserved: list[_StorageUse | _TurnUse] = []
 
     async def __aenter__(self) -> Self:
-        if self._storage is not None:
-            await self._storage.reserve()
         try:
+            for use in self._storage:
+                await use.reserve()
+                self._reserved.append(use)
             if self._drain is not None:
                 self._drain.check_accepting()
                 self._drain.interrupts.add(self._interrupt)
@@ -96,14 +104,13 @@ class Call(Generic[R]):
 
     def _interrupt(self) -> None:
         for request in self._requests:
-            request.fail(interrupted(request.turn_hint()))
+            request.fail(interrupted(". The durable turn continues" if request.turn_hint() else ""))
 
     def _release(self) -> None:
         if self._drain is not None:
             self._drain.interrupts.discard(self._interrupt)
-        if self._storage is not None:
-            self._storage.settle()
-            self._storage = None
+        while self._reserved:
+            self._reserved.pop().settle(self.started)
 
 
 class _StorageUse:
@@ -121,9 +128,23 @@ class _StorageUse:
         else:  # The agent chooses a random name, so we cannot measure this session.
             await self._quotas.charge(self._client, self._use.size, ONCE_S)
 
-    def settle(self) -> None:
+    def settle(self, started: bool) -> None:
         if self._use.session:
             self._quotas.settle(self._client, self._use)
+
+
+class _TurnUse:
+    """Charges a client for the request of a durable turn. It stays in the realm's log, where it displaces events."""
+
+    def __init__(self, quotas: Quotas, client: Client, request: Message) -> None:
+        self._quotas, self._client, self._size = quotas, client, request.ByteSize()
+
+    async def reserve(self) -> None:
+        await self._quotas.charge(self._client, self._size, LOGGED_S)
+
+    def settle(self, started: bool) -> None:
+        if not started:
+            self._quotas.add(self._client, -self._size - ENTRY_BYTES, LOGGED_S)
 
 
 class CallFactory:
@@ -131,7 +152,7 @@ class CallFactory:
 
     Args:
         drain: Ends the calls when the gateway stops.
-        quotas: Limits the sessions that calls cause.
+        quotas: Limits the sessions and durable turns that calls cause.
     """
 
     def __init__(self, drain: Drain | None = None, quotas: Quotas | None = None) -> None:
@@ -156,18 +177,20 @@ class CallFactory:
         Raises:
             Refused, SchemaMismatch, PayloadTooLarge: The message holds something that a client may not send.
         """
-        client, storage = caller.client, None
+        client, storage = caller.client, list[_StorageUse | _TurnUse]()
         if message.DESCRIPTOR.full_name == Ask.DESCRIPTOR.full_name:
             assert behavior is not None
             message = ask = _checked_ask(caller, message, behavior)
             if self._quotas is not None and _may_store(ask, behavior):
-                storage = _StorageUse(self._quotas, client, to, ask)
+                storage.append(_StorageUse(self._quotas, client, to, ask))
         elif message.DESCRIPTOR.full_name == CallTool.DESCRIPTOR.full_name and not isinstance(message, CallTool):
             message = CallTool.FromString(message.SerializeToString())
         if isinstance(message, Ask | CallTool):
             message.ClearField("user")
             if caller.user is not None:
                 message.user.issuer, message.user.subject = caller.user
+        if self._quotas is not None and behavior is not None and behavior.durable and client.is_listed:
+            storage.append(_TurnUse(self._quotas, client, message))
         ctx = client.ctx.with_trace(trace) if trace else client.ctx
         answer = ctx.stream(message, reply, to=to, budget=client.budget)
         caller.call = Call(answer, None if survives_stop else self._drain, storage)

@@ -44,6 +44,11 @@ class Client:
         self.quota = int((settings.quota_mib or quota_mib) * 2**20)
         self.aborts: set[Callable[[], None]] = set()
 
+    @property
+    def is_listed(self) -> bool:
+        """Whether the client comes from a clients file."""
+        return bool(self.settings.key_sha256 or self.settings.claims)
+
     def abort(self) -> None:
         """End the client's open work, because the client has lost a right."""
         for abort in list(self.aborts):

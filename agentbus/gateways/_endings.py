@@ -25,6 +25,7 @@ MODEL_SERVER_ERRORS = {
     "AnswerBroken": "the answer of the agent's model broke off",
 }
 """Replacements for the texts that quote a model server's address and its response, which may name the account."""
+PARTLY_DONE = ". The agent may have done part of the work, so check that before you repeat it"
 MCP_ENDING = "agentbus/ending"
 
 
@@ -57,7 +58,7 @@ class Ending:
         if self._cause in MODEL_SERVER_ERRORS:
             text = f"{self._cause}: {MODEL_SERVER_ERRORS[self._cause]}. The agent logs the details at the level info"
         if self.started and self.status >= 500:
-            return f"{text.rstrip('.')}. The agent may have done part of the work, so check that before you repeat it"
+            return f"{text.rstrip('.').removesuffix(PARTLY_DONE)}{PARTLY_DONE}"  # Another gateway may have added it.
         return text
 
     @property

@@ -24,7 +24,7 @@ import httpx2
 import mcp_types
 from mcp import Client, StdioServerParameters
 from mcp.client.streamable_http import streamable_http_client
-from mcp.shared.exceptions import SessionNotFoundError
+from mcp.shared.exceptions import MCPError, SessionNotFoundError
 
 from .._backoff import backoff_s
 from .._validation import check_duration
@@ -36,7 +36,7 @@ from ..agents._handler_context import Context
 from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, ToolOffer, ToolResult, encode
 from ..conversations.tools._decorator import last_result, matches, replies_to
 from ..conversations.tools._function_tool import ToolTimeout, within
-from ..conversations.tools._result_formatting import FailureText
+from ..conversations.tools._result_formatting import FailureText, NotCalledText
 from ..conversations.tools._tool_call_approval import ApprovalRule, desk_for, wait_for
 from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, said
 from ._external import CONNECT_S, LOGIN_S, cause_of, checked_auth, checked_headers, checked_url
@@ -163,13 +163,13 @@ class McpTools(Agent):
 
     async def _result(self, call: CallTool, ctx: Context) -> str:
         if (tool := self._tools.get(call.name)) is None:
-            return FailureText(f"{call.name} was not called, because its MCP server cannot be used: {self._problem}")
+            return NotCalledText(f"{call.name} was not called, because its MCP server cannot be used: {self._problem}")
         try:
             arguments = _arguments(call.arguments)
             if rule := self._rule(call.name, tool):
                 await wait_for(rule, call.name, arguments, ctx)
         except (AgentBusError, ValueError, RecursionError) as error:
-            return FailureText(f"{call.name} was not called: {said(error)}")
+            return NotCalledText(f"{call.name} was not called: {said(error)}")
         self._calls += 1
         try:
             return text_of_result(
@@ -179,6 +179,8 @@ class McpTools(Agent):
             problem = f"gave no result within {self._timeout_s:g} s. It may have done its work in part."
         except Exception as error:
             problem = f"failed: {cause_of(error)}"
+            if isinstance(error, MCPError) and error.code == mcp_types.CONNECTION_CLOSED:
+                problem += ". It may have done its work in part."
         finally:
             self._calls -= 1
         self._wanted.set()

@@ -1,4 +1,4 @@
-"""Limits the storage that one client causes: its tasks, its idempotency keys, and its sessions with their images.
+"""Limits the storage that one client causes: tasks, idempotency keys, durable requests, sessions and images.
 
 All of these expire. So a client's usage is one small entry, which maps each hour to the bytes that expire in that hour.
 Every gateway process adds its charges to that entry about once a second, and at once if they are large.
@@ -139,7 +139,8 @@ class Quotas:
             raise StorageFull(
                 f"the client {client.name!r} uses {used() / 2**20:.1f} MiB of its storage quota of "
                 f"{client.quota / 2**20:g} MiB, and this request needs {size:,} bytes. Tasks and idempotency keys "
-                "expire after a day, and unused sessions after 30 days. Wait, or ask the operator to raise quota_mib"
+                "expire after a day, requests to durable agents after 7 days, and unused sessions after 30 days. "
+                "Wait, or ask the operator to raise quota_mib"
             )
 
     # -- storage -------------------------------------------------------------------------------------------------------

@@ -47,6 +47,11 @@ def weather_server(started=None, cancelled=None):
         return str(os.getpid())
 
     @server.tool()
+    async def crash() -> str:
+        """Ends the server's process."""
+        os._exit(1)
+
+    @server.tool()
     async def freeze() -> str:
         """Blocks the whole server."""
         while True:

@@ -17,8 +17,10 @@ from mcp.shared.exceptions import MCPError
 
 from agentbus import Agent
 from agentbus.conversations import tool
+from agentbus.errors import HandlerFailed
 from agentbus.gateways import _catalog, _draining, _idempotency, _responses
 from agentbus.gateways._clients_file import add_client
+from agentbus.gateways._endings import Ending
 
 from .desk import ROUTES, Clerk, office
 from .shop import LEGACY, MODERN, bearer, events, mcp_client
@@ -257,3 +259,8 @@ async def test_failed_tool_call_has_an_ending():
             results = [await mcp.call_tool("level", each) for each in ({}, {"text": "x"}, {"text": "nan"})]
     assert [each.meta["agentbus/ending"] for each in results] == ["not_started", "partly_done", "partly_done"]
     assert '{"value":NaN}' in results[2].content[1].text
+
+
+def test_warning_of_another_gateway_is_not_repeated():
+    inner = Ending(HandlerFailed("it has failed"), started=True).message
+    assert Ending(HandlerFailed(inner), started=True).message.count("may have done part of the work") == 1

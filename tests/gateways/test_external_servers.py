@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 import os
-import signal
 import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -158,7 +157,7 @@ async def test_a_command_that_is_killed_or_hangs_is_started_again_and_no_process
 
     async with Node(url, agents={"weather": tools}) as node:
         pids = [await pid()]
-        os.kill(pids[0], signal.SIGKILL)
+        assert (await call(node, "crash")).text.endswith("It may have done its work in part.")
         pids.append(await pid())
         assert "gave no result within 2 s" in (await call(node, "freeze")).text
         pids.append(await pid())

@@ -7,11 +7,11 @@ import httpx
 import pytest
 from mcp.shared.exceptions import MCPError
 
-from agentbus import Agent
-from agentbus.conversations import tool
+from agentbus import Agent, rpc
+from agentbus.conversations import Ask, Part, tool
 from agentbus.conversations.sessions._open_and_list import delete_session
 from agentbus.errors import StorageFailed
-from agentbus.gateways import Gateway, _quota
+from agentbus.gateways import Gateway, _catalog, _quota
 from agentbus.gateways._clients_file import add_client
 from agentbus.gateways._store import GatewayStore
 from agentbus.security.realm import _permissions
@@ -146,3 +146,28 @@ async def test_realm_with_identities_works_before_and_after_the_push(tmp_path, m
         assert (before, await visit("after")) == ([2, 2], (once, 3, 2))
     finally:
         world.stop()
+
+
+class Notary(Agent):
+    @rpc(Ask, Part, durable=True)
+    async def chat(self, ask, ctx):
+        yield Part(text="Noted.")
+
+
+@pytest.mark.parametrize("route", ["chat", "http stream", "mcp"])
+async def test_quota_counts_durable_requests_that_have_started(route, path, monkeypatch):
+    monkeypatch.setattr(_catalog, "FRESH_S", 600)
+    key = bearer(add_client(path, "batch", []))
+
+    async def ask(size=400_000):
+        return (await door.post(route, "x" * size, key, agent="notary")).text
+
+    async with office(agents=["notary"], clients=path, quota_mib=1) as (site, door):
+        await site.node.add(Notary())
+        assert "Noted." in await ask()
+        await site.node.remove("notary")
+        assert "NoResponders" in await ask()
+        await site.node.add(Notary())
+        assert "Noted." in await ask()
+        refused = await ask()
+        assert ("raise quota_mib" in refused, "not_started" in refused) == (True, True)

@@ -95,6 +95,23 @@ async def test_slow_answer_outlasts_the_timeout_of_nginx(tmp_path, monkeypatch):
     assert (b'"content":"one "' in body, len(site.clerk.asks)) == (True, 1)
 
 
+async def test_crash_behind_nginx_does_not_make_the_client_repeat_its_request(tmp_path):
+    received = []
+
+    async def crash(reader, writer):
+        received.append(await reader.readuntil(b"one"))
+        writer.transport.abort()
+
+    async with (
+        await asyncio.start_server(crash, "127.0.0.1") as server,
+        nginx(tmp_path, [server.sockets[0].getsockname()[1]] * 2) as url,
+        openai.AsyncOpenAI(base_url=f"{url}/v1", api_key="unused") as client,
+    ):
+        with pytest.raises(openai.InternalServerError) as raised:
+            await client.chat.completions.create(**asked("one"))
+    assert (raised.value.body["ending"], len(received)) == ("partly_done", 1)
+
+
 async def test_rolling_restart_behind_nginx_loses_no_answer(tmp_path):
     ports, key = [free_port(), free_port()], add_client(tmp_path / "clients.toml", "anna", [])
 
