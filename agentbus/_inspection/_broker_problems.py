@@ -50,7 +50,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     yield from _servers(broker)
     subscribed = subscribers(services, broker.site)
     for durable in broker.durables:
-        yield from _backlog(durable, durable.name in subscribed)
+        yield from _backlog(durable, durable.name in subscribed, now_s)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
     yield from _singletons(broker, services, now_s)
     for uplink in broker.uplinks:
@@ -104,7 +104,7 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
         )
 
 
-def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
+def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator[Problem]:
     name = durable.name
     if durable.waiting and not (subscribed or durable.pulling):
         yield Problem(
@@ -115,6 +115,14 @@ def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
             view=VIEW,
             own_remedy="Start the singleton." if durable.singleton else "",
             causes=(f"singleton/{durable.singleton}",),
+        )
+    elif abandoned := durable.abandoned_types(now_s):
+        yield Problem(
+            key=f"no_subscriber/{name}",
+            title=f"No agent subscribes to {' and '.join(sorted(abandoned))} under the name {name}",
+            count=sum(each.waiting for each in abandoned.values()),
+            view=VIEW,
+            own_remedy=f"Start an agent with this handler. If the handler was removed, run agentbus durable rm {name}.",
         )
     if durable.at_risk:
         remedy = f"Start more subscribers, or raise the limit with Node(durable=StreamLimits({durable.at_risk}=...))."
@@ -131,7 +139,9 @@ def _backlog(durable: DurableStatus, subscribed: bool) -> Iterator[Problem]:
 
 def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Iterator[Problem]:
     """One long handler is normal, and so is a wait for a retry. Events must be waiting behind the handler."""
-    if durable.oldest_s is None or not any(each.queued or each.durables[durable.name].waiting for each in agents):
+    if durable.oldest_s is None or durable.abandoned_types(now_s):
+        return
+    if not any(each.queued or each.durables[durable.name].waiting for each in agents):
         return
     times = (one.busy_s / max(1, one.handled + one.failed) for each in agents for one in each.counters.values())
     since_s, agent, name = max(durable.oldest_s, durable.settled_s), agents[0].name, durable.name

@@ -12,6 +12,8 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import datetime
+from time import time
 from typing import Any, cast
 from urllib.parse import urlsplit
 
@@ -73,11 +75,15 @@ class StreamStatus:
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """The servers and a realm's streams. If the streams could not be listed, `error` gives the reason."""
+    """The servers and a realm's streams. If the streams could not be listed, `error` gives the reason.
+
+    `clock_ahead_s` is the time by which the local clock is ahead of the broker's clock.
+    """
 
     servers: Sequence[ServerStatus]
     streams: Sequence[StreamStatus]
     error: str = ""
+    clock_ahead_s: float = 0.0
 
     @property
     def offline(self) -> set[str]:
@@ -120,6 +126,9 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
         infos, error = await list_streams(link, realm, timeout_s), ""
     except StorageFailed as failure:
         infos, error = [], str(failure)
+    ahead_s = min(
+        (time() - datetime.fromisoformat(info["ts"]).timestamp() for info in infos if "ts" in info), default=0.0
+    )
     streams = [_stream_status(info, transport.server_name, ()) for info in infos]
     holders = {name for stream in streams for name in stream.servers}
     offline = {name for stream in streams for name in stream.offline}
@@ -132,7 +141,7 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     # JetStream is slow to mark the replicas of a killed server as offline.
     offline = {name for name, server in servers.items() if not server.online}
     streams = [_stream_status(info, transport.server_name, offline) for info in infos]
-    return ClusterState([servers[name] for name in sorted(servers)], streams, error)
+    return ClusterState([servers[name] for name in sorted(servers)], streams, error, ahead_s)
 
 
 async def incomplete_streams(link: CommandConnection, state: ClusterState, timeout_s: float) -> list[str]:

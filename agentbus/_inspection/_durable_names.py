@@ -27,6 +27,7 @@ from ._singletons import SingletonStatus
 
 AT_RISK = 0.8
 """An unhandled event is at risk when it has used this fraction of a limit of the log."""
+ABANDONED_S = 15.0
 MAX_FETCHES = 100
 """The number of positions at which one read fetches an event."""
 
@@ -40,8 +41,10 @@ class DurableStatus:
     """A durable name. Its times are those of the local clock.
 
     Attributes:
+        parts: The same facts for each of its types.
         consumers: The names of its consumers on the broker.
         waiting: The events that are not handled yet, including those that are running or wait for a retry.
+        unsettled: Those of the waiting events that were delivered.
         oldest_s: When the oldest of those events was stored, or None if there is none or it was not fetched.
         active_s: When a subscriber last received or acknowledged an event, or 0 if that is unknown.
         settled_s: When a subscriber last finished an event, or 0 if that is unknown.
@@ -52,9 +55,10 @@ class DurableStatus:
     """
 
     name: str
-    types: list[str] = field(default_factory=list[str])
+    parts: dict[str, DurableStatus] = field(default_factory=dict[str, "DurableStatus"])
     consumers: list[str] = field(default_factory=list[str])
     waiting: int = 0
+    unsettled: int = 0
     oldest_s: float | None = None
     active_s: float = 0.0
     settled_s: float = 0.0
@@ -62,6 +66,20 @@ class DurableStatus:
     singleton: str = ""
     at_risk: str = ""
     lost: int = 0
+
+    @property
+    def types(self) -> list[str]:
+        return sorted(filter(None, self.parts))
+
+    def abandoned_types(self, now_s: float) -> dict[str, DurableStatus]:
+        """Return the types whose events nobody asks for. A subscriber that holds no event of a type would be asking."""
+        return {
+            kind: each
+            for kind, each in self.parts.items()
+            if each.waiting
+            and not (each.unsettled or each.pulling or each.singleton)
+            and now_s - max(each.oldest_s or now_s, each.active_s) >= ABANDONED_S
+        }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,15 +150,16 @@ class DurableNames:
         for position in sorted(positions.values(), key=lambda each: each.settled):
             name, kind = split_consumer(position.name)
             status = found.setdefault(name, DurableStatus(name=name))
-            status.types += [kind] if kind and kind not in status.types else []
-            status.consumers += [position.name] if position.name in stored else []
-            await self._add(status, position, log, clock_offset_s)
+            for each in (status, status.parts.setdefault(kind, DurableStatus(name=name))):
+                each.consumers += [position.name] if position.name in stored else []
+                await self._add(each, position, log, clock_offset_s)
             status.lost += await self._count_lost(position, previous.get(position.name), log)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
         return [found[name] for name in sorted(found)]
 
     async def _add(self, status: DurableStatus, position: _Position, log: Json, clock_offset_s: float) -> None:
         status.waiting += position.unsettled + position.undelivered
+        status.unsettled += position.unsettled
         status.pulling |= position.pulling
         status.singleton = status.singleton or position.singleton
         if position.active_s:

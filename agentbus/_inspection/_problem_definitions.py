@@ -94,8 +94,9 @@ DEFINITIONS = {
     ),
     "unreadable": ProblemDefinition(
         label="Monitoring",
-        condition="The dashboard cannot read some facts, for example because it lacks a permission.",
-        explanation="Problems that appear in these facts are not reported.",
+        condition="The dashboard cannot read some facts, for example for lack of a permission. Or its "
+        "webhook fails, or its clock is wrong.",
+        explanation="Some problems may not be reported.",
         remedy="Fix the cause that the error names.",
         alert="AgentbusMonitoringIncomplete",
         source="",
@@ -365,7 +366,8 @@ DEFINITIONS = {
     "failure": ProblemDefinition(
         label="Failing",
         remembered=True,
-        condition="A handler has raised an exception within the last 5 minutes. An AgentBusError does not count.",
+        condition="A handler has raised an exception within the last 5 minutes. An AgentBusError does not count, "
+        "unless it is NoResponders and recurs for 30 s.",
         explanation="The handler's requests fail. Its durable events are retried, and then become dead letters.",
         remedy="Fix the error that the traceback shows. Then retry the dead letters, if there are any.",
         alert="AgentbusHandlersFail",

@@ -11,11 +11,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from agentbus import Agent, Context, Message, Node, StreamLimits, on
-from agentbus._inspection import _broker_problems, _problem_tracking
+from agentbus._inspection import _broker_problems, _durable_names, _problem_tracking
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._queries import CommandConnection
 from agentbus._web import WebServer, web_app
+from agentbus.cli._main import parse
 from agentbus.demos._temporary_realm import secured
 from agentbus.messaging import _durable_stream_monitor
 from agentbus.messaging._realm_event_history import HistoryWriter
@@ -316,7 +317,7 @@ async def test_durable_lists_names_and_deletes_one_after_asking(server):
         for name, answer, status, text in (
             ("book", "y\n", 2, "did you mean 'books'?"),
             ("totals", "y\n", 1, "checkpoint of the singleton totals"),
-            ("books", "", 1, "books has 4 unhandled events. Delete this durable name?"),
+            ("books", "", 1, "books has 4 unhandled events. Delete it?"),
             ("books", "y\n", 0, "Deleted books"),
         ):
             ended = await agentbus("durable", "rm", name, *link, stdin=answer)
@@ -362,3 +363,46 @@ async def test_a_dead_letter_names_the_own_line_and_survives_a_lone_surrogate():
         letters = await node.dead_letters.ls()
     assert [each.reason.split(":")[0] for each in letters] == ["ValueError", "JSONDecodeError"]
     assert [each.raised_at.split(":")[0] for each in letters] == ["test_broker.py"] * 2
+
+
+async def test_a_type_whose_handler_was_removed_is_reported_and_deleted_alone(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(_durable_names, "ABANDONED_S", 0.0)
+
+    class Earlier(Books):
+        @on(Visit, durable="books")
+        async def visit(self, visit: Visit, ctx: Context) -> None:
+            pass
+
+    async with Node(server.url, realm="shop", agents={"books": Earlier()}):
+        pass
+    async with Node(server.url, realm="shop", agents=[Books()]) as node, opened(tmp_path, server.url) as page:
+        await node.publish(Visit(page="home"), durable=True)
+        (card,) = (await view(page, "problems", lambda v: v["problems"]))["problems"]
+        assert card["title"] == "No agent subscribes to observed_shop.Visit under the name books"
+        execute, arguments = parse(["durable", "rm", "books", "--yes", "--url", server.url, "--realm", "shop"])
+        monkeypatch.setattr("agentbus.cli._broker_connection.configure_logs", lambda _: None)
+        assert await asyncio.to_thread(execute, arguments) == 0
+        assert (await durables(observer_of(node)))["books"].types == ["observed_shop.Sale"]
+
+
+async def test_a_failing_webhook_and_a_wrong_clock_are_problems(server, tmp_path, monkeypatch):
+    monkeypatch.setattr("agentbus._inspection._cluster_state.time", lambda: time.time() + 600)
+    (port,) = free_ports(1)
+    async with opened(tmp_path, server.url, notify=f"http://127.0.0.1:{port}/") as page:
+        await view(page, "problems", lambda v: set(cards(v)) == {"unreadable/clock", "unreadable/webhook"})
+
+
+async def test_a_full_mailbox_is_a_problem(server, tmp_path):
+    class Counter(Agent):
+        @on(Visit, mailbox=1)
+        async def count(self, visit: Visit, ctx: Context) -> None:
+            await asyncio.Event().wait()
+
+    async with (
+        Node(server.url, realm="shop", agents=[Counter()], drain_s=0) as node,
+        opened(tmp_path, server.url) as page,
+    ):
+        await view(page, "problems", lambda v: v["agents"])
+        for _ in range(5):
+            await node.publish(Visit(page="home"))
+        await view(page, "problems", lambda v: list(cards(v)) == ["dropped/counter/"])

@@ -9,6 +9,7 @@ from agentbus._inspection._broker_problems import subscribers
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._problem_tracking import Problem, ProblemTracker
 from agentbus.messaging._realm_event_history import HistoryEntry
+from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
 from agentbus.monitoring._dashboard._incidents import Incidents
@@ -116,6 +117,17 @@ def test_effects_of_a_cause_that_has_ended_are_reported_only_if_they_continue():
     assert roots(100, symptom("given_up/n/a")) == {"given_up/n/a"}
     assert [roots(114), roots(115)] == [set(), {"dead/a.b", "vanished/n"}]
     assert roots(116, count=4) == {"failure/a/b", "vanished/n"}
+
+
+@pytest.mark.parametrize(
+    ("error_type", "last_s", "reported"),
+    [("NoResponders", 30, True), ("NoResponders", 9, False), ("Refused", 30, False)],
+)
+def test_a_handler_that_keeps_calling_an_absent_agent_fails(error_type, last_s, reported):
+    history = HistoryIndex()
+    for at_s in range(last_s + 1):
+        history.add(HistoryEntry(kind="refusal", agent="a", behavior="b", error_type=error_type, at_s=at_s))
+    assert [each.key for each in agent_problems(Fleet(), history, {}, last_s)] == ["failure/a/b"] * reported
 
 
 def test_only_agents_of_the_same_place_are_subscribers():

@@ -4,7 +4,8 @@ durable events. The broker keeps the position while no subscriber runs.
 'ls' shows each name with the number of unhandled events, the age of the oldest one, and the agents that subscribe.
 
 'rm' deletes a name that is no longer used, after asking. The events stay in the stream for other names. If an agent
-subscribes with the name again, it receives all stored events, including those that were already handled.
+subscribes with the name again, it receives all stored events, including those that were already handled. If agents
+still use the name for some types, 'rm' deletes only the position of a type that has a backlog and no subscriber.
 
 In a realm with identities, both subcommands need the operator role.
 """
@@ -14,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from argparse import ArgumentParser, Namespace
+from dataclasses import replace
 from time import time
 
 from agentbus._inspection._broker_observer import TIMEOUT_S, BrokerObserver
@@ -60,7 +62,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _confirmed(durable: DurableStatus) -> bool:
-    note(f"{durable.name} has {_backlog(durable)}. Delete this durable name? [y/N]")
+    note(f"{durable.name} has {_backlog(durable)}. Delete it? [y/N]")
     return sys.stdin is not None and sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
@@ -111,7 +113,10 @@ async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
                 f"{name} belongs to the checkpoint of the singleton {durable.singleton}. Remove the handler and run "
                 f"the singleton once, or delete its whole state with Checkpoints.forget({durable.singleton!r})"
             )
-        if agents or durable.pulling:
+        if (agents or durable.pulling) and (abandoned := durable.abandoned_types(time())):
+            kind, part = min(abandoned.items())
+            durable = replace(part, name=f"{name} for {kind}")
+        elif agents or durable.pulling:
             raise Refused(
                 f"{agents[0] if agents else 'a program'} still subscribes to {name}, and would receive all stored "
                 "events again. Stop the subscribers first"

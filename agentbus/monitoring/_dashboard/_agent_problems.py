@@ -11,6 +11,8 @@ from ._history_index import QUIET_S, HistoryIndex, error_of
 
 RETRIES = 3
 """After this many failures, retried work is a problem before `TREND_S` has passed."""
+ABSENT_S = 30.0
+"""Calls to an absent agent are a problem when they have failed for this many seconds. A restart ends sooner."""
 
 _TITLES = {
     "failure": "{agent}.{place} fails",
@@ -83,9 +85,13 @@ def _failures(history: HistoryIndex, now_s: float) -> Iterator[Problem]:
     models = {
         (key[1], each.latest.error_type): "/".join(key) for key, each in current.items() if key[0] == "model_failure"
     }
-    for (kind, agent, place), series in current.items():
-        latest = series.latest
+    for (recorded, agent, place), series in current.items():
+        kind, latest = recorded, series.latest
         given_up = f"given_up/{latest.node}/{agent}"
+        if kind == "refusal" and latest.error_type == "NoResponders" and ("failure", agent, place) not in current:
+            # A handler that keeps calling an absent agent is not refusing a request.
+            lasting = series.count >= RETRIES and latest.at_s - series.since_s >= ABSENT_S > now_s - latest.at_s
+            kind = "failure" if lasting else kind
         causes = {
             "failure": (given_up, models.get((agent, latest.error_type), "")),
             "restart": (given_up, f"failure/{agent}/{latest.behavior}"),

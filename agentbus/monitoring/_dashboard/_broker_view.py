@@ -31,8 +31,8 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
         "streams": [asdict(each) for each in streams[:ROWS]],
         "more_streams": len(streams[ROWS:]),
         "durables": [
-            asdict(each)
-            | {
+            {
+                **{name: getattr(each, name) for name in ("name", "types", "waiting", "oldest_s", "pulling")},
                 "agents": sorted({service.name for service in subscribed.get(each.name, ())})[:5],
                 "troubles": [kind for kind in ("lost", "at_risk", "no_subscriber") if f"{kind}/{each.name}" in keys],
             }

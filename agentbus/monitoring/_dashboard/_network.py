@@ -249,7 +249,9 @@ class NetworkFacts:
                 continue
             for entry in counted_failures(before, service, asked_s) if unrecorded else ():
                 self.history.count(entry)
-            if (count := service.dropped - before.dropped) > 0 and asked_s - (self.fleet.at_s or 0.0) <= QUIET_S:
+            # A singleton that steps down empties its mailboxes, but its successor receives the durable events again.
+            recent = asked_s - (self.fleet.at_s or 0.0) <= QUIET_S and before.state == service.state == "running"
+            if recent and (count := service.dropped - before.dropped) > 0:
                 self.history.count(HistoryEntry(kind="dropped", agent=service.name, count=count, at_s=asked_s))
         self.fleet.observe(services, expected, asked_s)
         count_replaced_nodes(self.fleet, self.history)

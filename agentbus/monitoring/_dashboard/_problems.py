@@ -17,6 +17,9 @@ from ._network import NetworkFacts
 from ._node_problems import causes_of_absence, node_problems
 from ._pending import BudgetUse, LetterSummary, PendingWork
 
+MAX_SKEW_S = 60.0
+"""The history has the broker's times. With a larger difference, recent failures could seem to be over."""
+
 
 class ProblemList:
     """Finds the problems in the facts. Call `current` after each poll, so that it can tell how long a symptom lasts."""
@@ -74,6 +77,16 @@ class ProblemList:
                 view=VIEW,
                 causes=servers,
             )
+        if error := facts.errors.get("Notifications"):
+            yield Problem(key="unreadable/webhook", title="Notifications cannot be posted", error=error, view=VIEW)
+        if abs(ahead_s := facts.broker.cluster.clock_ahead_s) > MAX_SKEW_S:
+            yield Problem(
+                key="unreadable/clock",
+                title="The dashboard's clock differs from the broker's clock",
+                error=f"It is {abs(ahead_s):.0f} s {'ahead' if ahead_s > 0 else 'behind'}.",
+                view=VIEW,
+                own_remedy="Synchronize the clocks.",
+            )
 
 
 def expiries(facts: NetworkFacts) -> list[ExpiryDate]:
@@ -118,7 +131,7 @@ def _budgets(budgets: list[BudgetUse]) -> Iterator[Problem]:
     for (owner, name), group in groups.items():
         fullest = group[0]
         yield Problem(
-            key=f"budget/{owner}/{name}",
+            key=f"budget/{owner}/{name}" + "/spent" * (fullest.share >= 1),
             title=f"Budget {name} of {owner} is {'spent' if fullest.share >= 1 else 'nearly spent'}",
             since_s=min(use.since_s or 0.0 for use in group),
             count=len(group),

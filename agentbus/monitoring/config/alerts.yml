@@ -137,7 +137,7 @@ groups:
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "Problems that appear in these facts are not reported."
+          description: "Some problems may not be reported."
           remedy: "Fix the cause that the error names."
       - alert: AgentbusServerDown
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"server\"}[2m]))"
