@@ -11,6 +11,7 @@ Reference: RFC 6962, section 2.1; RFC 9162, section 2.1 (verification).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import reduce
 from hashlib import sha256
 
 HASH_BYTES = 32
@@ -154,6 +155,15 @@ def verify_inclusion(leaf: bytes, index: int, size: int, proof: Sequence[bytes],
         at >>= 1
         last >>= 1
     return last == 0 and found == root
+
+
+def root_before(index: int, size: int, proof: Sequence[bytes]) -> bytes:
+    """Return the root of the first `index` leaves, given a verified inclusion proof of leaf `index`.
+
+    The hashes to the left of the leaf's path cover exactly those leaves.
+    """
+    left = [sibling for (_, end), sibling in zip(inclusion_ranges(index, size), proof, strict=True) if end <= index]
+    return reduce(lambda right, sibling: node_hash(sibling, right), left) if left else EMPTY
 
 
 def verify_consistency(old: int, new: int, old_root: bytes, new_root: bytes, proof: Sequence[bytes]) -> bool:

@@ -6,6 +6,7 @@ unnoticed. This package needs the extra ``security``.
 * A `Charter` names the members, the rule, the log and its witnesses.
 * A `Clerk` collects the votes, and appends accepted proposals to an audit log.
 * `propose` submits a proposal and returns the `Decision`, which `verified_decision` checks offline.
+* `outcome_of` asks what became of a proposal with a chosen id, and returns a `ProposalOutcome`.
 * A `Voter` votes in methods that are marked with `votes`, and applies decisions in methods marked with `enacts`.
 """
 
@@ -13,8 +14,19 @@ from __future__ import annotations
 
 from ._charter import Charter
 from ._clerk import Clerk
-from ._client import propose
 from ._decisions import Decision, verified_decision
+from ._proposing import ProposalOutcome, outcome_of, propose
 from ._voter import Voter, enacts, votes
 
-__all__ = ["Charter", "Clerk", "Decision", "Voter", "enacts", "propose", "verified_decision", "votes"]
+__all__ = [
+    "Charter",
+    "Clerk",
+    "Decision",
+    "ProposalOutcome",
+    "Voter",
+    "enacts",
+    "outcome_of",
+    "propose",
+    "verified_decision",
+    "votes",
+]

@@ -2,7 +2,8 @@
 
 Every change is stored before it is acknowledged, and `settle` derives the outcomes from the stored votes. A clerk that
 dies at any point therefore leaves a state from which its successor reaches the same outcomes. A proposal that was not
-accepted is remembered until after its deadline, so that submitting it again cannot erase its no votes.
+accepted is remembered until after its deadline, so that submitting it again cannot erase its no votes. A proposal
+with a chosen id can be repeated with a later deadline, so it is remembered permanently.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from ..agents._handler_context import Context
 from ..errors import LedgerInvalid, Refused, Unauthorized
 from ..ledger import Folder, InBucket
 from ..ledger._log_store import BESIDE
-from ._ballots import MAX_PAYLOAD, Ballot, tally
+from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, tally
 from ._codec import ProposalWithVotes, SignedProposal, SignedVote
 from ._decision_log import DecisionLog, announce
 from ._decisions import successor_in
@@ -43,6 +44,7 @@ class BallotBox:
     Attributes:
         open: The open proposals, by id.
         ended: Maps the id of each proposal that was not accepted to the reason and the deadline in seconds since 1970.
+            The deadline is infinite if the proposal has a chosen id.
     """
 
     def __init__(self, store: Folder | InBucket, log: DecisionLog, ctx: Context) -> None:
@@ -61,7 +63,8 @@ class BallotBox:
             try:
                 stored = ProposalWithVotes.FromString(content or b"")
                 if stored.ended:
-                    self.ended[proposal_id] = stored.ended, stored.proposal.deadline_us / 1e6
+                    self.ended[proposal_id] = stored.ended, _deadline_s(stored.proposal)
+                    self._register(stored.proposal)
                     continue
                 ballot, charter = Ballot(stored.proposal), self._log.sequence.charter
                 if ballot.id != proposal_id:
@@ -71,14 +74,36 @@ class BallotBox:
                     for vote in stored.votes:
                         ballot.check_vote(charter, vote)
                 self.open[proposal_id] = OpenProposal(ballot, stored)
+                self._register(stored.proposal)
             except (DecodeError, Unauthorized) as error:
                 self._ctx.log.error("a stored proposal is damaged", path=path, error=str(error))
         self._voted = dict.fromkeys(self.open)
 
+    def _register(self, proposal: SignedProposal) -> None:
+        self._log.chosen_ids.add(proposal, self._log.sequence.charters.get(proposal.charter_hash))
+
+    async def first(self, proposal: SignedProposal) -> SignedProposal | None:
+        """Return the first proposal with the same proposer and chosen id, or None. Raises `Refused`."""
+        first_id = self._log.chosen_ids.first(proposal, self._log.sequence.charter)
+        if first_id is None:
+            return None
+        if first_id in self.open:
+            return self.open[first_id].stored.proposal
+        if stored := await self._log.accepted(first_id):
+            return stored.proposal
+        if first_id in self.ended:
+            return ProposalWithVotes.FromString(await self._store.read(_path(first_id)) or b"").proposal
+        raise Refused(
+            f"the id {chosen_id(proposal)!r} was decided under a charter that the clerk does not know. Start the clerk "
+            "with the log's first charter."
+        )
+
     async def submit(self, proposal: SignedProposal) -> None:
-        """Open a proposal, unless it is known. Raises `Refused`, `Unauthorized` or `StorageFailed`."""
+        """Open a proposal, unless it or its chosen id is known. Raises `Refused`, `Unauthorized` or `StorageFailed`."""
         ballot, sequence = Ballot(proposal), self._log.sequence
         if ballot.id in self.open or ballot.id in self.ended or ballot.id in sequence.numbers:
+            return
+        if self._log.chosen_ids.first(proposal, sequence.charter):
             return
         name = ballot.check(sequence.charter)
         proposal.DiscardUnknownFields()
@@ -95,13 +120,14 @@ class BallotBox:
         stored = ProposalWithVotes(proposal=proposal)
         await self._write(ballot.id, stored)
         self.open[ballot.id] = OpenProposal(ballot, stored)
+        self._register(proposal)
         if (short := proposal.type.rpartition(".")[2]) != proposal.type and short in sequence.charter.needed_for:
             self._ctx.log.warning("needed_for applies only to full type names", given=short, full_name=proposal.type)
         await announce(sequence.charter, self._ctx)
 
     async def cast(self, proposal_id: str, vote: SignedVote) -> None:
         """Store a vote. Repeating a vote does nothing. Raises `Refused`, `Unauthorized` or `StorageFailed`."""
-        if await self._log.has_vote(proposal_id, vote):
+        if (logged := await self._log.accepted(proposal_id)) and vote in logged.votes:
             return
         found = self.find(proposal_id)
         name = found.ballot.check_vote(self._log.sequence.charter, vote)
@@ -172,16 +198,20 @@ class BallotBox:
             await self._store.remove([_path(ballot.id)])
 
     async def _end(self, found: OpenProposal, reason: str) -> None:
-        deadline_us = found.ballot.proposal.deadline_us
-        await self._write(
-            found.ballot.id, ProposalWithVotes(proposal=SignedProposal(deadline_us=deadline_us), ended=reason)
-        )
+        proposal = found.ballot.proposal
+        kept = proposal if chosen_id(proposal) else SignedProposal(deadline_us=proposal.deadline_us)
+        await self._write(found.ballot.id, ProposalWithVotes(proposal=kept, ended=reason))
         del self.open[found.ballot.id]
-        self.ended[found.ballot.id] = reason, deadline_us / 1e6
+        self.ended[found.ballot.id] = reason, _deadline_s(proposal)
         self._log.notify()
 
     async def _write(self, proposal_id: str, stored: ProposalWithVotes) -> None:
         await self._store.write([(_path(proposal_id), stored.SerializeToString())])
+
+
+def _deadline_s(proposal: SignedProposal) -> float:
+    """Return the time until which a proposal could be submitted again."""
+    return inf if chosen_id(proposal) else proposal.deadline_us / 1e6
 
 
 def _path(proposal_id: str) -> str:

@@ -2,6 +2,9 @@
 
 The proposer and the voters sign the same fields, each with a word of their own. A proposal's id is a hash of its
 content, so that a clerk cannot show one proposal under an id and collect votes for another.
+
+A proposer can also choose an id, which stays the same when the proposal is repeated with another deadline or charter.
+The chosen id is stored in the nonce, so it is signed, and every release can verify the proposal.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import sha256
 
-from .._validation import shown
+from .._validation import shown, text
 from ..errors import ConfigurationError, Unauthorized
 from ..security._nkeys import KeyPair, public_nkey, verified
 from ._charter import Charter
@@ -17,7 +20,10 @@ from ._codec import SignedProposal, SignedVote
 
 MAX_PAYLOAD = 256 << 10
 """The maximum size of a proposed message, in bytes."""
+MAX_CHOSEN_ID = 256
+"""The maximum length of a chosen id, in characters."""
 _DOMAIN = b"agentbus.votes.v1\n"
+_CHOSEN = b"agentbus.votes.id\n"  # This prefix is longer than a random nonce.
 
 
 def _digest(*parts: bytes) -> bytes:
@@ -31,6 +37,41 @@ def _fields(proposal: SignedProposal) -> tuple[bytes, ...]:
 def id_of(proposal: SignedProposal) -> str:
     """Return a proposal's id, which has 32 hexadecimal digits."""
     return _digest(proposal.nonce, proposal.proposer, *_fields(proposal))[:16].hex()
+
+
+def nonce_for(given: object) -> bytes:
+    """Return the nonce that holds a chosen id. Raises `ConfigurationError`."""
+    chosen = text("id", given)
+    if not 0 < len(chosen) <= MAX_CHOSEN_ID or not chosen.isprintable():
+        raise ConfigurationError(f"id={shown(chosen)} is not valid. Use 1 to {MAX_CHOSEN_ID} printable characters.")
+    return _CHOSEN + chosen.encode()
+
+
+def chosen_id(proposal: SignedProposal) -> str:
+    """Return the id that the proposer has chosen, or an empty string."""
+    return proposal.nonce.removeprefix(_CHOSEN).decode(errors="replace") if proposal.nonce.startswith(_CHOSEN) else ""
+
+
+class ChosenIds:
+    """Finds the first proposal that a member has made under a chosen id.
+
+    A new charter can change a member's key or its name, so an id is registered under both.
+    """
+
+    def __init__(self) -> None:
+        self._first: dict[tuple[bytes | str | None, bytes], str] = {}
+
+    def add(self, proposal: SignedProposal, charter: Charter | None) -> None:
+        """Register a proposal if it has a chosen id. Pass the charter under which it was made, if that is known."""
+        if chosen_id(proposal):
+            proposal_id = id_of(proposal)
+            for owner in filter(None, (proposal.proposer, charter and charter.member_of(proposal.proposer))):
+                self._first.setdefault((owner, proposal.nonce), proposal_id)
+
+    def first(self, proposal: SignedProposal, charter: Charter) -> str | None:
+        """Return the `Ballot.id` of the first proposal with the same proposer and chosen id, or None."""
+        by_name = self._first.get((charter.member_of(proposal.proposer), proposal.nonce))
+        return self._first.get((proposal.proposer, proposal.nonce), by_name)
 
 
 class Ballot:
@@ -105,12 +146,12 @@ def check_key_pair(key: object) -> KeyPair:
     return key
 
 
-def _signer(charter: Charter, key: bytes, text: bytes, signature: bytes) -> str:
+def _signer(charter: Charter, key: bytes, signed: bytes, signature: bytes) -> str:
     name = charter.member_of(key)
     if name is None:
         raise Unauthorized(
             f"the key {public_nkey(key[:32])} is not a member of {charter.name!r}. Only members propose and vote."
         )
-    if not verified(key, text, signature):
+    if not verified(key, signed, signature):
         raise Unauthorized(f"the signature of member {name!r} does not match the proposal")
     return name

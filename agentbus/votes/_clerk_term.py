@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from .._backoff import backoff_s
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, LedgerInvalid, PayloadTooLarge, Refused, StorageFull, Unauthorized
 from ..ledger import Folder, InBucket, Signer
@@ -17,7 +18,7 @@ from ..ledger._log_store import FencedBucket
 from ._ballot_box import BallotBox
 from ._ballots import id_of
 from ._charter import Charter
-from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest
+from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, SignedProposal
 from ._decision_log import DecisionLog, announce
 
 WAIT_S = 1.0
@@ -28,6 +29,8 @@ PAGE_S = 0.5
 """A reply takes no further record after this many seconds."""
 MISSING_S = 5.0
 """Seconds between two attempts to read a missing attachment."""
+REPORT_ATTEMPTS = 8
+"""The number of failed attempts to reach the witnesses after which the clerk logs an error."""
 
 _Change = tuple[Callable[[], Awaitable[None]], asyncio.Future[AgentBusError | None]]
 
@@ -50,6 +53,7 @@ class ClerkTerm:
         self._changes: asyncio.Queue[_Change] = asyncio.Queue()
         self._loaded = asyncio.Event()
         self._trouble = "the clerk is reading its log"
+        self._lacks_witnesses = False
 
     async def open(self) -> None:
         """Open the store and the log. Raises the errors of `DecisionLog.open`."""
@@ -71,7 +75,7 @@ class ClerkTerm:
     async def make_changes(self) -> None:
         """Load the open proposals, and then store proposals and votes. Runs until it is cancelled or a write fails."""
         await self._verify()
-        await self._log.check_complete(self._ctx)
+        await self._wait_for_witnesses()
         await self._box.load()
         await self._box.settle()
         self._loaded.set()
@@ -97,6 +101,17 @@ class ClerkTerm:
                 self._ctx.log.error("a record cannot be verified", number=self._log.sequence.size, error=str(error))
                 await asyncio.sleep(MISSING_S)
 
+    async def _wait_for_witnesses(self) -> None:
+        """Wait until a quorum confirms the log. Until then, the store may be an old backup that lacks decisions."""
+        attempts, quorum = 0, self._log.sequence.charter.quorum
+        while not await self._log.confirm_complete(self._ctx):
+            self._lacks_witnesses = True
+            self._trouble = f"the clerk waits until {quorum} witnesses have answered"
+            await asyncio.sleep(backoff_s(attempts, 0.05, WAIT_S))
+            if (attempts := attempts + 1) == REPORT_ATTEMPTS:
+                self._ctx.log.error("the clerk decides nothing until its witnesses answer", needed=quorum)
+        self._lacks_witnesses = False
+
     async def _make(self, change: Callable[[], Awaitable[None]], done: asyncio.Future[AgentBusError | None]) -> None:
         try:
             await change()
@@ -112,12 +127,19 @@ class ClerkTerm:
         action = request.WhichOneof("action")
         if action == "read":
             return await self._read(request.read)
+        if self._lacks_witnesses and action in ("propose", "propose_once"):
+            return ClerkReply(state=UNKNOWN, reason=self._trouble)  # The proposer repeats it until its deadline.
         await self._loaded.wait()
         try:
             match action:
                 case "propose":
                     await self._change(partial(self._box.submit, request.propose))
                     return await self._state(id_of(request.propose))
+                case "propose_once":
+                    await self._change(partial(self._box.submit, request.propose_once))
+                    return await self._first(request.propose_once)
+                case "find_first":
+                    return await self._first(request.find_first)
                 case "cast":
                     await self._change(partial(self._box.cast, request.cast.id, request.cast.vote))
                     return ClerkReply()
@@ -132,7 +154,7 @@ class ClerkTerm:
         except (StorageFull, PayloadTooLarge) as error:
             text = f"the clerk has no room for this request: {error}"
             # A voter keeps sending its vote until there is room.
-            return ClerkReply(refused=True, reason=text) if action == "propose" else ClerkReply(unavailable=text)
+            return ClerkReply(unavailable=text) if action == "cast" else ClerkReply(refused=True, reason=text)
         except (Refused, Unauthorized) as error:
             # A clerk that was replaced does not know the newest proposals and charters, but an outcome is final.
             final = request.cast.id in self._log.sequence.numbers or request.cast.id in self._box.ended
@@ -162,6 +184,20 @@ class ClerkTerm:
             return ClerkReply(state=NOT_ACCEPTED, reason=self._box.ended[proposal_id][0])
         return ClerkReply(state=OPEN if proposal_id in self._box.open else UNKNOWN)
 
+    async def _first(self, proposal: SignedProposal) -> ClerkReply:
+        """Describe the first proposal with the same proposer and chosen id."""
+        first = await self._box.first(proposal)
+        if first is None:
+            if isinstance(self._store, FencedBucket):
+                await self._store.confirm()  # A successor may have taken the proposal.
+            return ClerkReply(state=UNKNOWN)
+        reply = await self._state(id_of(first))
+        if not reply.records:  # A proof contains the proposal, and a reply has no room for two copies.
+            reply.proposals.add(proposal=first)
+        if first.charter_hash != proposal.charter_hash:
+            reply.charter = bytes(self._log.sequence.charters.get(first.charter_hash, b""))
+        return reply
+
     async def _outcome(self, proposal_id: str) -> ClerkReply:
         until_s = self._ctx.now() + WAIT_S
         while True:
@@ -179,7 +215,7 @@ class ClerkTerm:
         reply, note, size = ClerkReply(), self._log.witnessed, 0
         if note is None:
             return reply
-        until_s = self._ctx.now() + PAGE_S
+        reply.checkpoint, until_s = bytes(note), self._ctx.now() + PAGE_S
         for number in range(first, note.checkpoint.size):
             if size >= PAGE_BYTES or (size and self._ctx.now() > until_s):
                 reply.more = True
@@ -189,7 +225,7 @@ class ClerkTerm:
         return reply
 
     def _list(self, known: set[str]) -> ClerkReply:
-        reply, size = ClerkReply(open=list(self._box.open)), 0
+        reply, size = ClerkReply(open=list(self._box.open), log_size=self._log.sequence.size), 0
         for proposal_id, each in self._box.open.items():
             if proposal_id not in known:
                 if size >= PAGE_BYTES:

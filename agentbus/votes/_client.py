@@ -1,51 +1,22 @@
-"""Requests to the active clerk of a log, and `propose`. Nothing that a clerk replies is trusted without a check."""
+"""Requests to the active clerk of a log. Nothing that a clerk replies is trusted without a check."""
 
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncGenerator, Collection
-from math import inf
-from typing import TypeVar
 
-from google.protobuf.message import Message
-
-from .._validation import check_duration, number
 from ..agents._request_and_gather import Speaker
-from ..errors import (
-    ConfigurationError,
-    DeadlineExceeded,
-    NoResponders,
-    NotConnected,
-    PayloadTooLarge,
-    Refused,
-    Unauthorized,
-)
-from ..messaging._serialization import serialize
-from ..security._nkeys import KeyPair
+from ..errors import NoResponders, NotConnected, Refused, Unauthorized
 from ..transports._stream_specs import STORAGE_S
-from ._ballots import MAX_PAYLOAD, Ballot, check_key_pair, id_of
-from ._charter import Charter, check_charter, check_successor, type_name_of
-from ._codec import (
-    ACCEPTED,
-    NOT_ACCEPTED,
-    UNKNOWN,
-    ClerkReply,
-    ClerkRequest,
-    DecisionProof,
-    ProposalWithVotes,
-    SignedVote,
-)
-from ._decisions import Decision, verified_decision
-
-T = TypeVar("T", bound=Message | Charter)
+from ._ballots import Ballot, id_of
+from ._charter import Charter
+from ._codec import ClerkReply, ClerkRequest, DecisionProof, ProposalWithVotes, SignedVote
 
 TIMEOUT_S = 3.0
 """Seconds that the clerks have for one request."""
 TAKEOVER_S = STORAGE_S
 """Seconds within which a second clerk takes over, or the clerk's store works again after an election."""
 RETRY_S = 0.25
-MAX_DEADLINE_S = 366 * 86_400.0
 
 
 class ClerkClient:
@@ -57,9 +28,17 @@ class ClerkClient:
         speaker: The node or context that sends the requests.
         charter: Any charter of the log.
         patience_s: Seconds for which a request is repeated while no clerk is active.
+
+    Attributes:
+        may_have_arrived: Whether any request so far may have reached a clerk, even if no reply came.
+        checkpoint: The unverified checkpoint that came with the last records, or empty if there was none.
+        log_size: The size of the log at the last list of open proposals. It is None for a clerk of an earlier release.
     """
 
     def __init__(self, speaker: Speaker, charter: Charter, patience_s: float = 0.0) -> None:
+        self.may_have_arrived = False
+        self.checkpoint = b""
+        self.log_size: int | None = None
         self._speaker = speaker
         self._charter = charter
         self._patience_s = patience_s
@@ -81,10 +60,14 @@ class ClerkClient:
         return reply
 
     async def _attempt(self, request: ClerkRequest) -> ClerkReply:
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
         try:
             replies = await self._speaker.gather(request, ClerkReply, timeout_s=TIMEOUT_S, at_most=1)
         except (NoResponders, NotConnected) as error:
             return ClerkReply(unavailable=str(error))
+        # A gather ends early and empty only if the broker reports that nobody has subscribed.
+        self.may_have_arrived |= bool(replies or replies.failures) or loop.time() - began_s > TIMEOUT_S / 2
         if replies:
             return replies[0].message
         return ClerkReply(unavailable="; ".join(map(str, replies.failures.values())) or "no clerk has replied")
@@ -93,6 +76,7 @@ class ClerkClient:
         """Yield the cosigned records from number `first`, which are not verified yet."""
         while True:
             reply = await self.ask(ClerkRequest(read=first))
+            self.checkpoint = reply.checkpoint
             for proof in reply.records:
                 yield proof
             first += len(reply.records)
@@ -104,6 +88,7 @@ class ClerkClient:
         found: dict[str, ProposalWithVotes] = {}
         while True:
             reply = await self.ask(ClerkRequest(list_open=ClerkRequest.ListOpen(known=[*known, *found])))
+            self.log_size = reply.log_size if reply.HasField("log_size") else None
             before = len(found)
             found |= {id_of(each.proposal): each for each in reply.proposals}
             if not reply.more or len(found) == before:
@@ -119,83 +104,3 @@ class ClerkClient:
     async def cast(self, ballot: Ballot, vote: SignedVote) -> None:
         """Return when the clerk has stored the vote."""
         await self.ask(ClerkRequest(cast=ClerkRequest.Cast(id=ballot.id, vote=vote)))
-
-
-async def propose(
-    node: Speaker, charter: Charter, value: T, *, key: KeyPair, deadline_s: float = 3600.0
-) -> Decision[T]:
-    """Propose a message or a new charter, and wait until the members have decided.
-
-    A proposal does not count as a vote, so the proposer must vote separately. Cancelling the call does not withdraw the
-    proposal. The call keeps waiting while a clerk restarts or another clerk takes over.
-
-    Args:
-        node: A `Node`, or the `Context` of a handler.
-        charter: The charter that is in force, such as `Voter.charter`.
-        value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses.
-        key: The key pair of the member that makes the proposal.
-        deadline_s: How long the members have to vote, in seconds. The maximum is 366 days.
-
-    Returns:
-        The decision. An accepted decision has already been checked with `verified_decision`.
-
-    Raises:
-        Unauthorized: The key does not belong to a member, the charter is not in force, or the clerk's proof is invalid.
-        NoResponders: No clerk took the proposal within 30 s, or within `deadline_s` if that is shorter.
-        DeadlineExceeded: The outcome is still unknown 30 s after the deadline, because the clerk or too many witnesses
-            are unavailable. If the proposal received enough votes in time, it takes effect once the clerk and enough
-            witnesses are available again.
-        Refused: The member already has 1,000 open proposals, or the clerk's store is full.
-        ConfigurationError, PayloadTooLarge: An argument is invalid.
-    """
-    check_duration("deadline_s", deadline_s := number("deadline_s", deadline_s))
-    if not 0 < deadline_s <= MAX_DEADLINE_S:
-        raise ConfigurationError(f"deadline_s={deadline_s!r}: use a number of seconds above 0, and at most 366 days")
-    payload = _payload(check_charter(charter), value)
-    deadline_us = node._port().bus.clock_us() + int(deadline_s * 1e6)  # pyright: ignore[reportPrivateUsage]
-    nonce = random.randbytes(16)  # The nonce is not a secret, and a simulation seeds this generator.
-    ballot = Ballot.create(charter, type_name_of(type(value)), payload, deadline_us, nonce, check_key_pair(key))
-    proposer = ballot.check(charter)
-    reply = await _outcome(node, charter, ballot, deadline_s)
-    if reply.state == NOT_ACCEPTED:
-        return Decision(accepted=False, number=-1, value=value, id=ballot.id, proposer=proposer, reason=reply.reason)
-    decision = verified_decision(reply.records[0].SerializeToString(), charter, type(value))
-    if decision.id != ballot.id:
-        raise Unauthorized(f"the clerk sent the decision on a proposal other than {ballot.id}")
-    return decision
-
-
-def _payload(charter: Charter, value: Message | Charter) -> bytes:
-    if isinstance(value, Charter):
-        check_successor(charter, value)
-    payload = bytes(value) if isinstance(value, Charter) else serialize(value)
-    if len(payload) > MAX_PAYLOAD:
-        raise PayloadTooLarge(
-            f"the proposal has {len(payload)} bytes, but the limit is {MAX_PAYLOAD}. Put the data into the content "
-            "store, and propose its id."
-        )
-    return payload
-
-
-async def _outcome(node: Speaker, charter: Charter, ballot: Ballot, deadline_s: float) -> ClerkReply:
-    """Submit a proposal, and return the reply that has its proof or says that it was not accepted."""
-    loop = asyncio.get_running_loop()
-    until_s = loop.time() + deadline_s + TAKEOVER_S
-    submit = ClerkRequest(propose=ballot.proposal)
-    reply = await ClerkClient(node, charter, min(deadline_s, TAKEOVER_S)).ask(submit)
-    clerk, asked_s = ClerkClient(node, charter), -inf
-    while not reply.records and reply.state != NOT_ACCEPTED:
-        if loop.time() >= until_s:
-            raise DeadlineExceeded(
-                f"proposal {ballot.id} has enough votes, but counts only when {charter.quorum} witnesses have "
-                "cosigned it. Check the witnesses."
-                if reply.state == ACCEPTED
-                else f"the outcome of proposal {ballot.id} is unknown. Check that a clerk of {charter.name!r} runs."
-            )
-        await asyncio.sleep(max(0.0, asked_s + RETRY_S - loop.time()))
-        asked_s = loop.time()
-        try:
-            reply = await clerk.ask(submit if reply.state == UNKNOWN else ClerkRequest(outcome=ballot.id))
-        except NoResponders:
-            continue
-    return reply

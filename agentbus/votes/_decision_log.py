@@ -14,8 +14,9 @@ from ..ledger import Folder, InBucket, Kind, LedgerConfig, Log, Note, Record, Si
 from ..ledger._codec import write_record
 from ..ledger._cosignatures import CosignatureCollector
 from ..ledger._log_store import ATTACHED, attachment_path
+from ._ballots import ChosenIds
 from ._charter import Charter
-from ._codec import RECORD_TYPE, ClerkChanged, DecisionProof, ProposalWithVotes, SignedVote
+from ._codec import RECORD_TYPE, ClerkChanged, DecisionProof, ProposalWithVotes
 from ._decisions import DecisionSequence, attachment_digest
 
 CONFIG = LedgerConfig()
@@ -31,18 +32,19 @@ class DecisionLog:
 
     Attributes:
         sequence: The records that have been verified.
+        chosen_ids: The chosen ids in the log. The ballot box adds those of the other proposals.
         changed: An event that is set and replaced when further records have been cosigned.
     """
 
     def __init__(self, store: Folder | InBucket, signer: Signer, charter: Charter) -> None:
         self.sequence = DecisionSequence(charter)
+        self.chosen_ids = ChosenIds()
         self.changed = asyncio.Event()
         self._store = store
         self._log = Log(store, signer)
         self._cosignatures = CosignatureCollector(self._log, store, charter.witnesses, charter.quorum, CONFIG.cosign_s)
         self._records: list[bytes] = []
         self._appended = asyncio.Event()
-        self._complete = False
 
     async def open(self) -> None:
         """Read the log.
@@ -70,20 +72,23 @@ class DecisionLog:
     async def verify(self) -> None:
         """Verify all records, to find the charter in force. Raises `LedgerInvalid` at a missing attachment."""
         while (number := self.sequence.size) < len(self._records):
+            attachment = await self._attachment(number)
             with suppress(Unauthorized):
-                self.sequence.add(self._records[number], await self._attachment(number))
+                self.sequence.add(self._records[number], attachment)
+            with suppress(DecodeError):  # A clerk that was given a later charter skips records that voters enact.
+                proposal = ProposalWithVotes.FromString(attachment).proposal
+                self.chosen_ids.add(proposal, self.sequence.charters.get(proposal.charter_hash))
 
-    async def check_complete(self, ctx: Context) -> None:
-        """Raise `LedgerInvalid` if the witnesses know records that the store lacks, as after restoring an old backup.
+    async def confirm_complete(self, ctx: Context) -> bool:
+        """Return whether a quorum of witnesses confirms that the store has all the records that they have cosigned.
 
-        Appending to such a store would sign a second history. The check is repeated until a quorum has answered.
+        Raises `LedgerInvalid` if records are missing, as after restoring an old backup. Appending to such a store would
+        sign a second history.
         """
-        if not self._complete:
-            self._complete = await self._cosignatures.confirm_complete(self.sequence.charter.log, ctx)
+        return await self._cosignatures.confirm_complete(self.sequence.charter.log, ctx)
 
     async def append(self, accepted: ProposalWithVotes, ctx: Context) -> None:
         """Store an accepted proposal, and then append its hash. After an error, the log must be opened again."""
-        await self.check_complete(ctx)
         attachment = accepted.SerializeToString(deterministic=True)
         digest = sha256(attachment).digest()
         await self._store.write([(attachment_path(digest), attachment)])
@@ -147,10 +152,10 @@ class DecisionLog:
             attachment=await self._attachment(number),
         )
 
-    async def has_vote(self, proposal_id: str, vote: SignedVote) -> bool:
-        """Return whether this vote was logged with the proposal."""
+    async def accepted(self, proposal_id: str) -> ProposalWithVotes | None:
+        """Return a proposal and the votes that were logged with it, or None if the proposal is not in the log."""
         number = self.sequence.numbers.get(proposal_id)
-        return number is not None and vote in ProposalWithVotes.FromString(await self._attachment(number)).votes
+        return None if number is None else ProposalWithVotes.FromString(await self._attachment(number))
 
     async def _attachment(self, number: int) -> bytes:
         digest = attachment_digest(self._records[number])

@@ -4,7 +4,8 @@ A decision needs three things: a checkpoint that more than two thirds of the wit
 record is in that checkpoint, and enough signed votes in the attachment that the record names by its hash.
 
 All readers of a history must skip the same records. A record is therefore skipped only for a reason that follows from
-the bytes that the log has fixed. A bad proof or a missing attachment makes a reader wait instead.
+the bytes that the log has fixed. A bad proof or a missing attachment makes a reader wait instead. For the same
+reason, readers do not skip a repeated chosen id, which earlier releases would enact. The clerk never logs one.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from google.protobuf.message import DecodeError, Message
 from .._validation import check_bytes
 from ..errors import ConfigurationError, LedgerInvalid, SchemaMismatch, Unauthorized
 from ..ledger import Checkpoint, leaf_hash, open_checkpoint, read_record, verify_inclusion
-from ._ballots import Ballot, tally
+from ..ledger._merkle import EMPTY, CompactRange, root_before
+from ._ballots import Ballot, chosen_id, tally
 from ._charter import Charter, charter_from, check_charter, check_successor, type_name_of
 from ._codec import CHARTER_TYPE, RECORD_TYPE, CharterMessage, DecisionProof, ProposalWithVotes, is_understood
 
@@ -36,10 +38,11 @@ class Decision(Generic[T]):
         accepted: Whether the members have accepted the proposal.
         number: The position of the decision in the log, counted from 0. It is -1 if the proposal was not accepted.
         value: The proposed message or charter.
-        id: The proposal's id.
+        id: The hash that identifies the proposal, as ``agentbus vote ls`` shows it.
         proposer: The name of the member that made the proposal.
         votes: The votes that were logged with an accepted proposal, by member name.
         reason: Why the proposal was not accepted, as the clerk reports it.
+        chosen_id: The `id` that the proposer has passed to `propose`, or an empty string.
     """
 
     accepted: bool
@@ -49,6 +52,7 @@ class Decision(Generic[T]):
     proposer: str
     votes: Mapping[str, bool] = field(default_factory=dict[str, bool])
     reason: str = ""
+    chosen_id: str = ""
     _proof: bytes = field(default=b"", repr=False, compare=False)
 
     def __bytes__(self) -> bytes:
@@ -80,6 +84,7 @@ class AcceptedProposal:
             id=self.ballot.id,
             proposer=self.proposer,
             votes=self.votes,
+            chosen_id=chosen_id(self.ballot.proposal),
             _proof=proof.SerializeToString(),
         )
 
@@ -199,6 +204,16 @@ def successor_in(ballot: Ballot, charter: Charter) -> Charter | None:
     return successor
 
 
+class LogForked(LedgerInvalid):
+    """The witnesses have cosigned a history that contradicts the records that were read before."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(
+            f"the clerk's first {size} records differ from the records that were read before. Check whether the clerk "
+            "and the witnesses have lost data, and restore the complete log."
+        )
+
+
 class DecisionSequence:
     """Reads the records of a log in order, and tracks which charter is in force.
 
@@ -209,12 +224,17 @@ class DecisionSequence:
         charter: The charter that is in force after the records so far.
         size: The number of records so far.
         numbers: Maps the id of each accepted proposal to its number.
+        charters: All charters that have been in force, by hash.
+        roots: The log's root hash at each size so far.
     """
 
     def __init__(self, charter: Charter) -> None:
         self.charter = charter
         self.size = 0
         self.numbers: dict[str, int] = {}
+        self.charters = {charter.hash: charter}
+        self.roots = [EMPTY]
+        self._tree = CompactRange()
         self._witnessed: tuple[bytes, Checkpoint] | None = None
 
     def add(self, record: bytes, attachment: bytes) -> AcceptedProposal:
@@ -229,17 +249,34 @@ class DecisionSequence:
             if (first := self.numbers.setdefault(accepted.ballot.id, self.size)) != self.size:
                 raise Unauthorized(f"the proposal was already logged as decision {first}")
         except Unauthorized:
-            self.size += 1
+            self._advance(record)
             raise
-        self.size += 1
+        self._advance(record)
         self.charter = accepted.successor or self.charter
+        self.charters[self.charter.hash] = self.charter
         return accepted
 
+    def _advance(self, record: bytes) -> None:
+        self._tree.append(leaf_hash(record))
+        self.roots.append(self._tree.root())
+        self.size += 1
+
+    def check_checkpoint(self, content: bytes) -> None:
+        """Raise `LogForked` if a cosigned checkpoint contradicts the records so far. Longer logs are not checked."""
+        checkpoint = open_checkpoint(content)[1]
+        if checkpoint.size <= self.size and checkpoint.root != self.roots[checkpoint.size]:
+            raise LogForked(witnessed_checkpoint(content, self.charter).size)
+
     def add_proved(self, proof: DecisionProof) -> AcceptedProposal:
-        """Like `add`, but first verify that the witnesses have fixed this record at the next number."""
+        """Like `add`, but first verify that the witnesses have fixed this record at the next number.
+
+        Raises `LogForked` if the record follows other records than the ones that this sequence has taken.
+        """
         if proof.number != self.size:
             raise LedgerInvalid(f"the clerk sent record {proof.number} instead of record {self.size}")
         if self._witnessed is None or self._witnessed[0] != proof.checkpoint:
             self._witnessed = proof.checkpoint, witnessed_checkpoint(proof.checkpoint, self.charter)
         check_inclusion(proof, self._witnessed[1])
+        if root_before(proof.number, self._witnessed[1].size, proof.inclusion_proof) != self.roots[-1]:
+            raise LogForked(self.size)
         return self.add(proof.record, proof.attachment)

@@ -3,13 +3,18 @@
 A voter reads the log and the open proposals whenever the clerk announces a change, and also at a fixed interval. One
 task enacts the verified decisions in order. Each open proposal has a task of its own, so a slow opinion delays nothing
 else.
+
+An opinion must rest on the history that the proposal belongs to. It therefore waits until the voter has enacted the log
+up to the size that the clerk named with the proposal. A voter casts no vote while the clerk's log is shorter than its
+own, and stops permanently if the two logs contradict each other.
 """
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable, Coroutine
+import re
+from collections.abc import Callable, Collection, Coroutine
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, ClassVar, TypeVar
@@ -17,13 +22,14 @@ from typing import Any, ClassVar, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from .._backoff import backoff_s
-from .._validation import plain
+from .._validation import plain, shown
 from ..agents._agent import Agent
 from ..agents._decorator_validation import check_brackets, check_method
 from ..agents._decorators import lifespan, on
 from ..agents._handler_context import Context
 from ..errors import (
     AgentBusError,
+    ConfigurationError,
     DefinitionError,
     LedgerInvalid,
     Refused,
@@ -35,7 +41,8 @@ from ._ballots import Ballot, check_key_pair
 from ._charter import Charter, check_charter, type_name_of
 from ._client import RETRY_S, ClerkClient
 from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
-from ._decisions import AcceptedProposal, Decision, DecisionSequence, successor_in, value_of
+from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
+from ._proposing import AWAITED
 
 A = TypeVar("A")
 T = TypeVar("T", bound=Message | Charter)
@@ -47,7 +54,7 @@ _Handlers = dict[str, tuple[type[Any], str]]
 POLL_S = 2.0
 """Seconds between two requests to the clerk if it announces nothing."""
 CATCH_UP_S = 2.0
-"""Seconds for which an opinion waits for each earlier decision. An `enacts` method may itself wait for a vote."""
+"""Seconds for which an opinion waits for an `enacts` method that is itself waiting in `propose`."""
 REPORT_S = 60.0
 """Seconds after which a lasting problem is logged again."""
 _MARKS = "__agentbus_votes__"
@@ -75,7 +82,8 @@ def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
 
     The voter passes the accepted decisions to its `@enacts` methods one at a time, in log order and without gaps. A
     method may receive the same decision more than once. If a method raises an exception, it is called again with the
-    same decision, and later decisions wait.
+    same decision, and later decisions wait. If a decision cannot be decoded as `kind`, the voter logs an error and
+    skips the decision.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -112,7 +120,8 @@ class Voter(Agent):
 
     For every decision, the voter verifies the members' votes, the proof that the log includes the decision, and the
     witnesses' signatures. It skips log records that are not valid decisions. If the voter's key does not belong to a
-    member, the voter applies decisions but does not vote.
+    member, the voter applies decisions but does not vote. If the log forks, the voter logs an error, and neither votes
+    nor applies decisions until it is started again.
 
     Args:
         charter: The charter with which the log was started. The voter reads any later charters from the log. If you
@@ -125,9 +134,12 @@ class Voter(Agent):
         enacted: The `Decision.number` of the last decision that the voter has applied, or -1 if there is none. When the
             voter starts, its `@enacts` methods receive only decisions with a higher number. To keep the number across
             restarts, save and restore it in a `CheckpointedAgent`.
+        enacted_root: The log's size and root hash after that decision, as a string. Save and restore it together with
+            `enacted`, so that the voter also detects a fork that happened while it was not running.
     """
 
     enacted: int = -1
+    enacted_root: str = ""
     _opinions: ClassVar[_Handlers] = {}
     _enactments: ClassVar[_Handlers] = {}
 
@@ -152,12 +164,15 @@ class Voter(Agent):
         async with asyncio.TaskGroup() as tasks:
             session = _VoterSession(self, self.__first, self._opinions, self._enactments, tasks, ctx)
             tasks.create_task(session.enact(), name=f"{ctx.me}: enact")
-            while True:
-                self.__changed.clear()
-                await session.poll()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(POLL_S):
-                        await self.__changed.wait()
+            try:
+                while True:
+                    self.__changed.clear()
+                    await session.poll()
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(POLL_S):
+                            await self.__changed.wait()
+            except LogForked as error:
+                await session.halt(error)
 
 
 class _VoterSession:
@@ -182,23 +197,42 @@ class _VoterSession:
         self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
         self._considered: dict[str, asyncio.Task[None]] = {}
         self._last_decided = -1
-        self._progress = asyncio.Event()  # It is set and replaced after each decision.
-        self._reported = ("", 0.0)
+        self._restored_size, self._restored_root = _parse_root(voter.enacted_root)
+        self._awaited: list[str] = []
+        self._progress = asyncio.Event()  # It is set and replaced when records have been read or enacted.
+        self._reported: dict[str, tuple[int, float]] = {}  # Maps each problem to the log's size and the time.
         self._answered_s = ctx.now()
 
     async def poll(self) -> None:
-        """Read the new decisions and proposals."""
+        """Read the new decisions and proposals. Raises `LogForked`."""
         try:
             await self._read_log()
             self._check_position()
             if self._opinions:
                 await self._read_proposals()
             self._answered_s = self._ctx.now()
+        except LogForked:
+            raise
         except LedgerInvalid as error:
             self._report(self._ctx.log.error, "a record cannot be verified, and later decisions wait", error)
         except AgentBusError as error:
             if self._ctx.now() - self._answered_s > POLL_S:
                 self._report(self._ctx.log.warning, "the clerk does not answer", error)
+
+    async def halt(self, error: LogForked) -> None:
+        """Stop voting, and keep reporting the fork. Raising would restart the voter, and so erase its history."""
+        self._drop_opinions(keep=())
+        while True:
+            self._ctx.log.error("the log has forked, and the voter has stopped", error=str(error))
+            await asyncio.sleep(REPORT_S)
+
+    def _drop_opinions(self, keep: Collection[str]) -> None:
+        for proposal_id in [each for each in self._considered if each not in keep]:
+            self._considered.pop(proposal_id).cancel()
+
+    def _notify(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
 
     def _check_position(self) -> None:
         """Report a restored `enacted` that belongs to another log, because it hides this log's first decisions."""
@@ -208,9 +242,9 @@ class _VoterSession:
             self._report(self._ctx.log.error, "the voter is ahead of the log", error)
 
     def _report(self, log: Callable[..., object], event: str, error: Exception) -> None:
-        problem, now_s = f"{event} {self._sequence.size}", self._ctx.now()
-        if problem != self._reported[0] or now_s - self._reported[1] >= REPORT_S:
-            self._reported = problem, now_s
+        size, reported_s = self._reported.get(event, (-1, 0.0))
+        if size != self._sequence.size or self._ctx.now() - reported_s >= REPORT_S:
+            self._reported[event] = self._sequence.size, self._ctx.now()
             log(event, number=self._sequence.size, error=str(error))
 
     async def _read_log(self) -> None:
@@ -218,16 +252,22 @@ class _VoterSession:
         try:
             async with aclosing(self._clerk.records(self._sequence.size)) as records:
                 async for proof in records:
+                    accepted = None
                     try:
                         accepted = self._sequence.add_proved(proof)
                     except Unauthorized as error:
                         skipped.append((proof.number, str(error)))
-                    else:
+                    if self._sequence.size == self._restored_size and self._sequence.roots[-1] != self._restored_root:
+                        raise LogForked(self._restored_size)
+                    if accepted is not None:
                         self._voter.charter = self._sequence.charter
                         self._decided.put_nowait((accepted, proof))
                         self._last_decided = proof.number
                     await asyncio.sleep(0)  # Verifying a long history must not block the node.
+            if self._clerk.checkpoint:
+                self._sequence.check_checkpoint(self._clerk.checkpoint)
         finally:
+            self._notify()
             if skipped:
                 first, why = skipped[0]
                 self._ctx.log.warning(
@@ -239,28 +279,39 @@ class _VoterSession:
         while True:
             accepted, proof = await self._decided.get()
             if proof.number > self._voter.enacted:
-                if handler := self._enactments.get(accepted.ballot.proposal.type):
-                    self._warn_of_unknown_fields(handler[0], accepted, proof.number)
+                handler = self._enactments.get(accepted.ballot.proposal.type)
+                if handler and self._can_decode(handler[0], accepted, proof.number):
+                    self._awaited = []
+                    AWAITED.set(self._awaited)
                     await self._until_done(handler[1], partial(accepted.decision, handler[0], proof))
                 self._voter.enacted = proof.number
-            self._progress.set()
-            self._progress = asyncio.Event()
+            if proof.number == self._voter.enacted and proof.number + 1 >= self._restored_size:
+                self._voter.enacted_root = f"{proof.number + 1}:{self._sequence.roots[proof.number + 1].hex()}"
+            self._notify()
 
-    def _warn_of_unknown_fields(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> None:
-        proposal = accepted.ballot.proposal
-        with suppress(DecodeError):  # Calling the method reports this error.
+    def _can_decode(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> bool:
+        """Return whether a decision can be decoded, and log any problem. Another attempt would fail in the same way."""
+        proposal, log = accepted.ballot.proposal, self._ctx.log
+        try:
             if kind is not Charter and not is_understood(kind, proposal.payload):
-                self._ctx.log.warning(
-                    "a decision has fields that this version does not know", number=number, type=proposal.type
-                )
+                log.warning("a decision has fields that this version does not know", number=number, type=proposal.type)
+        except DecodeError as error:
+            log.error("skipped a decision that cannot be decoded", number=number, type=proposal.type, error=str(error))
+            return False
+        return True
 
-    async def _catch_up(self) -> None:
-        """Wait until the decisions so far have been enacted, unless one of them takes more than `CATCH_UP_S`."""
+    async def _catch_up(self, size: int) -> None:
+        """Wait until the log has been read and enacted up to this size, or until an `enacts` method needs votes."""
+        while self._sequence.size < min(size, self._clerk.log_size or 0):  # A new clerk may name a smaller size.
+            await self._progress.wait()
         last = self._last_decided
-        with suppress(TimeoutError):
-            while self._voter.enacted < last:
+        while self._voter.enacted < last:
+            try:
                 async with asyncio.timeout(CATCH_UP_S):
                     await self._progress.wait()
+            except TimeoutError:
+                if self._awaited:
+                    return
 
     async def _until_done(self, method: str, argument: Callable[[], object]) -> object:
         """Call one of the voter's methods until it returns, and log each failure."""
@@ -278,15 +329,22 @@ class _VoterSession:
 
     async def _read_proposals(self) -> None:
         still_open, new = await self._clerk.open_proposals(self._considered)
-        for proposal_id in [each for each in self._considered if each not in still_open]:
-            self._considered.pop(proposal_id).cancel()
+        size, known = self._clerk.log_size, max(self._sequence.size, self._restored_size)
+        if size is not None and size < known:
+            self._drop_opinions(keep=())
+            error = LedgerInvalid(f"the clerk has {size} of {known} records. Restore the complete log.")
+            self._report(self._ctx.log.error, "the clerk has lost records, and the voter does not vote", error)
+            return
+        self._drop_opinions(keep=still_open)
+        if new and size is None:  # A clerk of an earlier release names no size.
+            await self._read_log()
         for proposal_id, stored in new.items():
             # A proposal under another charter is read again, because the decision on that charter may be on its way.
             if proposal_id not in self._considered and stored.proposal.charter_hash == self._sequence.charter.hash:
                 name = f"{self._ctx.me}: vote on {proposal_id}"
-                self._considered[proposal_id] = self._tasks.create_task(self._consider(stored), name=name)
+                self._considered[proposal_id] = self._tasks.create_task(self._consider(stored, size or 0), name=name)
 
-    async def _consider(self, stored: ProposalWithVotes) -> None:
+    async def _consider(self, stored: ProposalWithVotes, log_size: int) -> None:
         """Form an opinion on a proposal, and cast the vote."""
         ballot, charter, key = Ballot(stored.proposal), self._sequence.charter, self._voter.key
         handler = self._opinions.get(stored.proposal.type)
@@ -297,7 +355,9 @@ class _VoterSession:
         except (AgentBusError, DecodeError) as error:
             self._ctx.log.warning("no vote is cast on a proposal", proposal=ballot.id, why=str(error))
             return
-        await self._catch_up()
+        await self._catch_up(log_size)
+        if ballot.id in self._sequence.numbers or charter.hash != self._sequence.charter.hash:
+            return  # The proposal has ended meanwhile.
         opinion = await self._until_done(handler[1], partial(value_of, handler[0], stored.proposal.payload))
         opinion = plain(opinion)  # A comparison of numpy numbers does not return a Python bool.
         if isinstance(opinion, bool):
@@ -318,6 +378,15 @@ class _VoterSession:
                 return
             except AgentBusError:
                 await asyncio.sleep(RETRY_S)
+
+
+def _parse_root(given: object) -> tuple[int, bytes]:
+    """Return the size and the hash in `Voter.enacted_root`. Raises `ConfigurationError`."""
+    if given == "":
+        return 0, b""
+    if not isinstance(given, str) or not (found := re.fullmatch(r"([0-9]{1,19}):([0-9a-f]{64})", given)):
+        raise ConfigurationError(f"enacted_root={shown(given)} is not valid. Restore the string that the voter had.")
+    return int(found[1]), bytes.fromhex(found[2])
 
 
 def _check_proposal(ballot: Ballot, charter: Charter, kind: type[Any]) -> None:

@@ -387,7 +387,7 @@ def test_a_clerk_whose_store_lacks_decisions_signs_no_second_history(witnesses_a
         await sim.sleep(5)
         for name in away:
             sim.thaw(name)
-        with pytest.raises(DeadlineExceeded if away else NoResponders, match="unknown" if away else "newer backup"):
+        with pytest.raises(DeadlineExceeded, match="unknown" if away else "unknown.*newer backup"):
             await propose(hall, CHARTER, Undo(), key=NORTH, deadline_s=5)
         assert "has 0 records" in logged(sim, "has stopped working")[0]["error"]
         assert not logged(sim, "contradicts itself")

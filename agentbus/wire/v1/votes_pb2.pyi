@@ -109,7 +109,7 @@ class DecisionProof(_message.Message):
     def __init__(self, number: _Optional[int] = ..., record: _Optional[bytes] = ..., inclusion_proof: _Optional[_Iterable[bytes]] = ..., checkpoint: _Optional[bytes] = ..., attachment: _Optional[bytes] = ...) -> None: ...
 
 class ClerkRequest(_message.Message):
-    __slots__ = ("log", "propose", "cast", "outcome", "read", "list_open", "show")
+    __slots__ = ("log", "propose", "cast", "outcome", "read", "list_open", "show", "propose_once", "find_first")
     class Cast(_message.Message):
         __slots__ = ("id", "vote")
         ID_FIELD_NUMBER: _ClassVar[int]
@@ -129,6 +129,8 @@ class ClerkRequest(_message.Message):
     READ_FIELD_NUMBER: _ClassVar[int]
     LIST_OPEN_FIELD_NUMBER: _ClassVar[int]
     SHOW_FIELD_NUMBER: _ClassVar[int]
+    PROPOSE_ONCE_FIELD_NUMBER: _ClassVar[int]
+    FIND_FIRST_FIELD_NUMBER: _ClassVar[int]
     log: bytes
     propose: SignedProposal
     cast: ClerkRequest.Cast
@@ -136,10 +138,12 @@ class ClerkRequest(_message.Message):
     read: int
     list_open: ClerkRequest.ListOpen
     show: str
-    def __init__(self, log: _Optional[bytes] = ..., propose: _Optional[_Union[SignedProposal, _Mapping]] = ..., cast: _Optional[_Union[ClerkRequest.Cast, _Mapping]] = ..., outcome: _Optional[str] = ..., read: _Optional[int] = ..., list_open: _Optional[_Union[ClerkRequest.ListOpen, _Mapping]] = ..., show: _Optional[str] = ...) -> None: ...
+    propose_once: SignedProposal
+    find_first: SignedProposal
+    def __init__(self, log: _Optional[bytes] = ..., propose: _Optional[_Union[SignedProposal, _Mapping]] = ..., cast: _Optional[_Union[ClerkRequest.Cast, _Mapping]] = ..., outcome: _Optional[str] = ..., read: _Optional[int] = ..., list_open: _Optional[_Union[ClerkRequest.ListOpen, _Mapping]] = ..., show: _Optional[str] = ..., propose_once: _Optional[_Union[SignedProposal, _Mapping]] = ..., find_first: _Optional[_Union[SignedProposal, _Mapping]] = ...) -> None: ...
 
 class ClerkReply(_message.Message):
-    __slots__ = ("unavailable", "state", "reason", "refused", "unauthorized", "records", "proposals", "open", "more")
+    __slots__ = ("unavailable", "state", "reason", "refused", "unauthorized", "records", "proposals", "open", "more", "log_size", "checkpoint", "charter")
     UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
@@ -149,6 +153,9 @@ class ClerkReply(_message.Message):
     PROPOSALS_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
+    LOG_SIZE_FIELD_NUMBER: _ClassVar[int]
+    CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
+    CHARTER_FIELD_NUMBER: _ClassVar[int]
     unavailable: str
     state: ProposalState
     reason: str
@@ -158,7 +165,10 @@ class ClerkReply(_message.Message):
     proposals: _containers.RepeatedCompositeFieldContainer[ProposalWithVotes]
     open: _containers.RepeatedScalarFieldContainer[str]
     more: bool
-    def __init__(self, unavailable: _Optional[str] = ..., state: _Optional[_Union[ProposalState, str]] = ..., reason: _Optional[str] = ..., refused: bool = ..., unauthorized: bool = ..., records: _Optional[_Iterable[_Union[DecisionProof, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ProposalWithVotes, _Mapping]]] = ..., open: _Optional[_Iterable[str]] = ..., more: bool = ...) -> None: ...
+    log_size: int
+    checkpoint: bytes
+    charter: bytes
+    def __init__(self, unavailable: _Optional[str] = ..., state: _Optional[_Union[ProposalState, str]] = ..., reason: _Optional[str] = ..., refused: bool = ..., unauthorized: bool = ..., records: _Optional[_Iterable[_Union[DecisionProof, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ProposalWithVotes, _Mapping]]] = ..., open: _Optional[_Iterable[str]] = ..., more: bool = ..., log_size: _Optional[int] = ..., checkpoint: _Optional[bytes] = ..., charter: _Optional[bytes] = ...) -> None: ...
 
 class ClerkChanged(_message.Message):
     __slots__ = ()
