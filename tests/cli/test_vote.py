@@ -7,11 +7,15 @@ import json
 from dataclasses import replace
 
 import pytest
+from google.protobuf.any_pb2 import Any
 
-from agentbus import Node
+from agentbus import Message, Node
+from agentbus.cli._types._message_type_registry import load_types
+from agentbus.cli.commands._vote._subcommands import _shown
 from agentbus.errors import AgentBusError
 from agentbus.ledger import Folder, InBucket, download, verify
 from agentbus.votes import Clerk, propose
+from agentbus.votes._codec import SignedProposal
 from agentbus.votes._log_audit import verified_in_log
 from tests.cli.commands import agentbus
 from tests.votes.city import CHARTER, KEYS, LOG, NAMES, WITHOUT_WEST, Member, Undo, Use, clerk, only_open, witnesses
@@ -46,6 +50,47 @@ async def test_a_person_lists_votes_and_verifies(server, realm, tmp_path):
     assert (await vote("verify", "decision")).status == 1
     checked = json.loads((await vote("verify", "decision", "--log", "log", "--json")).out)
     assert (checked["number"], sorted(checked["yes"])) == (1, ["east", "new", "north"])
+
+
+class Payout(Message, package="votetest"):
+    accounts: list[str]
+    receipt: bytes
+    share: float
+
+
+async def test_ls_shows_the_whole_proposal(server, realm, tmp_path):
+    CHARTER.save(tmp_path / "city.toml")
+    payout = Payout(accounts=[*(f"school-{n}" for n in range(69)), "x" * 500 + "end"], receipt=b"\xff" * 99, share=0.5)
+    words = ("vote", "ls", "--charter", "city.toml", "--url", server.url, "--realm", realm, "--timeout", "60")
+    agents = {**witnesses(lambda name: Folder(tmp_path / name)), "clerk": Clerk(CHARTER, Folder(tmp_path / "log"), LOG)}
+    async with Node(server.url, realm=realm, agents=agents) as node:
+        waiting = asyncio.create_task(propose(node, CHARTER, payout, key=KEYS["north"], id="payout"))
+        await only_open(node)
+        text = (await agentbus(*words, cwd=tmp_path)).out
+        listed = json.loads((await agentbus(*words, "--json", cwd=tmp_path)).out)
+        waiting.cancel()
+    shown = [*payout.accounts, "ff" * 99, 0.5]
+    assert all(str(each) in text for each in shown)
+    assert {value for _, _, value in listed["value"]["fields"]} == set(shown)
+    assert (listed["chosen_id"], listed["value"]["hex"]) == ("payout", payout.SerializeToString().hex())
+
+
+@pytest.mark.parametrize(
+    ("kind", "payload", "expected"),
+    [
+        ("city.Unknown", b"\xff" * 99, "ff" * 99),
+        ("city.Unknown", b"\x0b" + b"\x08\x01" * 99 + b"\x0c", "0801" * 99),
+        (
+            "google.protobuf.Any",
+            Any(type_url="x/city.Unknown", value=b"hidden" * 99).SerializeToString(),
+            "hidden" * 99,
+        ),
+    ],
+    ids=["not protobuf", "group", "any"],
+)
+def test_an_unusual_payload_is_shown_whole(kind, payload, expected):
+    known = load_types(["google.protobuf.any_pb2"], [], [])
+    assert expected in _shown(SignedProposal(type=kind, payload=payload), known)[1]
 
 
 async def test_a_clerk_in_a_folder_keeps_an_auditable_log(tmp_path):
