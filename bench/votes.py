@@ -1,13 +1,18 @@
 """Measure voting: the delay of a decision, its safety against twins, and the cost of verifying it.
 
-Run ``python -m bench.votes``. The exit status is 1 if a figure misses its limit.
+Run ``python -m bench.votes``. The exit status is 1 if a figure misses its limit. With ``--against COMMIT``, the
+times of this version and of that commit are measured alternately instead. `bench.votes_retries` repeats proposals
+during failures.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import json
+import os
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -18,6 +23,7 @@ from hashlib import sha256
 from multiprocessing import get_context
 from pathlib import Path
 
+import agentbus
 from agentbus import Agent, Context, Message, Node, on_start, rpc
 from agentbus.errors import AgentBusError
 from agentbus.ledger import COSIGNATURE, Ed25519, Folder, InBucket, Key, Witness
@@ -94,11 +100,12 @@ class TwinWitnesses(Agent):
         return await self._twins[ctx.sender].cosign(request, ctx)
 
 
-async def delay_ms(url: str, folder: Path, *, hanging: bool, rounds: int) -> float:
-    """Return the median time from the deciding opinion until the last of three voters has enacted the decision."""
+async def delay_ms(url: str, folder: Path, *, hanging: bool, rounds: int) -> tuple[float, float]:
+    """Return the median times until three voters have enacted a decision, from the deciding vote and from `propose`."""
     charter, realm = charter_of(4, 3), folder.name
     voters = [Agreeing(charter, key) for key in KEYS[:3]]
     delays: list[float] = []
+    totals: list[float] = []
     async with AsyncExitStack() as nodes:
         for name, signer in SIGNERS.items():
             kind = HangingWitness if hanging and name == "d" else Witness
@@ -110,10 +117,12 @@ async def delay_ms(url: str, folder: Path, *, hanging: bool, rounds: int) -> flo
         for number, voter in enumerate(voters):
             await nodes.enter_async_context(Node(url, realm=realm, agents={f"m{number}": voter}))
         for value in range(rounds):
+            began_s = asyncio.get_running_loop().time()
             await propose(node, charter, Choice(value=value), key=KEYS[0])
             enacted_s = max([await voter.enacted_s.get() for voter in voters])
             delays.append(enacted_s - max(voter.voted_s[value] for voter in voters))
-    return statistics.median(delays) * 1e3
+            totals.append(enacted_s - began_s)
+    return statistics.median(delays) * 1e3, statistics.median(totals) * 1e3
 
 
 def histories_of_twins(seed: int) -> list[list[tuple[int, int]]]:
@@ -185,7 +194,7 @@ def verification_ms() -> tuple[float, float]:
     return statistics.median(whole) * 1e3, statistics.median(bare) * 1e3
 
 
-async def delays_ms(rounds: int) -> list[float]:
+async def delays_ms(rounds: int) -> list[tuple[float, float]]:
     with tempfile.TemporaryDirectory() as folder:
         async with Cluster(1) as cluster:
             return [
@@ -194,11 +203,55 @@ async def delays_ms(rounds: int) -> list[float]:
             ]
 
 
+def print_times(rounds: int) -> None:
+    """Print the times of the agentbus in the working directory, for `compare`."""
+    assert Path(agentbus.__file__).resolve().parents[1] == Path.cwd().resolve()
+    configure("critical")
+    began_s = time.process_time()
+    healthy, hanging = asyncio.run(delays_ms(rounds))
+    cpu_ms = (time.process_time() - began_s) * 1e3 / (2 * rounds)
+    times = {
+        "from the deciding vote to @enacts": healthy[0],
+        "from the deciding vote to @enacts, one witness hangs": hanging[0],
+        "from propose to @enacts": healthy[1],
+        "CPU time of all agents for one decision": cpu_ms,
+        "a decision with 100 votes, verified": verification_ms()[0],
+    }
+    print(json.dumps(times))
+
+
+def compare(commit: str, rounds: int, repeats: int) -> bool:
+    """Measure both versions alternately. Return False if a median exceeds the other version's slowest run."""
+    root = Path(__file__).resolve().parents[1]
+    command = [sys.executable, "-c", f"from bench.votes import print_times; print_times({rounds})"]
+    environment = {**os.environ, "PYTHONPATH": str(root)}
+    with tempfile.TemporaryDirectory() as folder:
+        archive = subprocess.check_output(["git", "archive", commit, "agentbus"], cwd=root)
+        subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+        runs: dict[Path, list[dict[str, float]]] = {root: [], Path(folder): []}
+        for repeat in range(repeats):
+            for tree in reversed(runs) if repeat % 2 else runs:
+                runs[tree].append(json.loads(subprocess.check_output(command, cwd=tree, env=environment)))
+    met: list[bool] = []
+    for what in runs[root][0]:
+        ours, theirs = ([run[what] for run in each] for each in runs.values())
+        met.append(statistics.median(ours) <= max(theirs))
+        measured, reference = (
+            f"{statistics.median(ms):.1f} ms, {min(ms):.1f} to {max(ms):.1f}" for ms in (ours, theirs)
+        )
+        print(f"{what}: {measured} ({commit}: {reference}) {'ok' if met[-1] else 'MISSED'}")
+    return all(met)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=200, help="the number of simulations with twins")
     parser.add_argument("--rounds", type=int, default=40, help="the number of decisions whose delay is measured")
+    parser.add_argument("--against", metavar="COMMIT", help="compare the times with those of this commit")
+    parser.add_argument("--repeats", type=int, default=5, help="the number of runs of each version, with --against")
     arguments = parser.parse_args()
+    if arguments.against:
+        return 0 if compare(arguments.against, arguments.rounds, arguments.repeats) else 1
     configure("critical")
     met: list[bool] = []
 
@@ -208,7 +261,7 @@ def main() -> int:
             f"{what}: {measured} (reference: {reference}; required: {required}) {'ok' if ok else 'MISSED'}", flush=True
         )
 
-    for case, delay in zip(
+    for case, (delay, _) in zip(
         ("four witnesses", "one of four hangs"), asyncio.run(delays_ms(arguments.rounds)), strict=True
     ):
         what = f"from the deciding vote to @enacts, {case}"
