@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import threading
 from collections.abc import AsyncIterable, Callable, Iterator
@@ -36,6 +37,21 @@ Progress = Callable[[int, int], None]
 def name_of(path: Path) -> str:
     """Return the name of a file or folder as valid Unicode. ``.`` and ``..`` are resolved first."""
     return os.fsencode(path.name if path.name not in {"", ".."} else path.resolve().name).decode(errors="replace")
+
+
+def check_source(source: object) -> None:
+    """Raise `ConfigurationError` unless `Content.put` can read this object."""
+    if isinstance(source, str):
+        raise ConfigurationError(
+            f"put({source[:40]!r}): a string is ambiguous. Use Path(...) for a file, or .encode() for the text itself"
+        )
+    if isinstance(source, io.TextIOBase):
+        raise ConfigurationError('put cannot add a stream of text. Open the file with the mode "rb", or pass its Path')
+    if not isinstance(source, Path | Buffer | AsyncIterable) and not callable(getattr(source, "read", None)):
+        raise ConfigurationError(
+            f"put cannot add an object of the type {type(source).__name__}. Convert it to bytes, or pass a Path, a "
+            "binary file or an asynchronous iterator of bytes"
+        )
 
 
 class Addition:

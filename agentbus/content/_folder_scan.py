@@ -12,7 +12,7 @@ from ..errors import ContentInvalid
 from ._dag_pb import DagLink
 from ._file_dag import Write
 from ._folder_dag import build_folder, build_symlink
-from ._symlinks import Selection, inside_target, is_cached_file
+from ._symlinks import Selection, inside_target, is_cached_file, link_target, passed_paths
 
 HIDDEN_NAMED = 10
 """Hidden entries that the warning names. The others are counted."""
@@ -33,6 +33,10 @@ class _OpenFolder:
     top: Path
     entries: Iterator[os.DirEntry[str]]
     found: list[DagLink] = field(default_factory=list[DagLink])
+
+
+def _with_parents(path: Path) -> list[Path]:
+    return [path, *path.parents]
 
 
 class FolderScan:
@@ -99,6 +103,14 @@ class FolderScan:
         """Returns None for a link that is left out, and for a followed folder, which `run` adds next."""
         path, mode = folder.real / entry.name, self._selection.links
         target, inside = os.readlink(path), inside_target(path, folder.top)
+        if inside is not None and self._target_is_left_out(path, folder.top):
+            can_follow = path.exists() and not any(map(self._is_store, _with_parents(path.resolve())))
+            if mode == "follow" and can_follow:
+                return self._follow(entry, target)
+            self._selection.warn(
+                f"the link {entry.path} -> {target} is added without its target, which is left out. "
+                + (FOLLOW if can_follow else "The link will point to nothing")
+            )
         if mode == "keep":
             if inside != target:
                 self._selection.warn(
@@ -116,6 +128,17 @@ class FolderScan:
             f"left out the link {entry.path} -> {target}, which leads out of the folder{broken}. {FOLLOW}"
         )
         return None
+
+    def _target_is_left_out(self, link: Path, top: Path) -> bool:
+        """Return whether a link that points into `top` needs an entry that is not added."""
+        for path in passed_paths(link):
+            if path == top or not path.is_relative_to(top):
+                continue
+            if (path.name.startswith(".") and not self._selection.hidden) or (path.is_dir() and self._is_store(path)):
+                return True
+            if link_target(path) is not None and inside_target(path, top) is None:
+                return self._selection.links == "auto" and not is_cached_file(path)
+        return False
 
     def _follow(self, entry: os.DirEntry[str], target: str) -> DagLink | None:
         remedy = "Remove the link, or add the folder without --links follow"

@@ -13,7 +13,7 @@ from typing import IO
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
 from ..messaging._sending_port import Port
 from ._access_checks import wider_access
-from ._add import Addition, add, add_stream, address_of, in_own_thread, name_of, pin
+from ._add import Addition, add, add_stream, address_of, check_source, in_own_thread, name_of, pin
 from ._block_loader import BlockLoader, leased
 from ._cid import Buffer, Cid, parse_path
 from ._file_reader import Reader
@@ -83,13 +83,15 @@ class Content:
             hidden: Whether files and folders whose names start with a dot are added.
             links: What to do with symbolic links that lead out of a folder. ``"auto"`` follows the links of the Hugging
                 Face cache and leaves out the others, ``"follow"`` follows all, and ``"keep"`` stores them as links.
+                ``"follow"`` also follows a link whose target is left out, such as a link into a hidden folder.
             only_hash: Compute the address, and add nothing.
             wait_s: Wait up to this many seconds for the copies that `replicas` asks for.
             progress: Called with the bytes done and the total bytes. The total is 0 while it is unknown.
 
         Raises:
             ContentNotFound: The path of an input does not exist.
-            ConfigurationError: The arguments conflict, or no agent of this node belongs to the group.
+            ConfigurationError: The source has another type, the arguments conflict, or no agent of this node belongs to
+            the group.
             Unauthorized: The group's agent has no key. See `GroupMember.seal`.
             ContentStoreFull: The store has no room.
             ContentInvalid: An input is not an address, or a folder contains something other than files, folders and
@@ -98,11 +100,7 @@ class Content:
             DeadlineExceeded: The content was added, but has too few copies after `wait_s`.
             OSError: The source cannot be read.
         """
-        if isinstance(source, str):
-            raise ConfigurationError(
-                f"put({source[:40]!r}): a string is ambiguous."
-                " Use Path(...) for a file, or .encode() for the text itself"
-            )
+        check_source(source)
         bus = self._port.bus
         names = check_readers((readers,) if isinstance(readers, str) else readers)
         if names and bus.guard is None:

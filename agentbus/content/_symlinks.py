@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, get_args
@@ -30,7 +30,7 @@ class Selection:
     Attributes:
         hidden: whether files and folders whose names start with a dot are added.
         links: ``auto`` follows the outside links of the Hugging Face cache and leaves out the others, ``follow``
-            follows all outside links, and ``keep`` stores them as links.
+            follows all outside links and the links whose target is left out, and ``keep`` stores them as links.
         warn: receives a message about each entry that is left out or cannot be saved later.
         store: the folder of the store that is added to. It is left out, because it holds content for other readers.
 
@@ -85,6 +85,22 @@ def link_target(path: Path) -> str | None:
         return os.readlink(path)
     except OSError:
         return None
+
+
+def passed_paths(link: Path) -> Iterator[Path]:
+    """Yield each entry that is passed on the way to a link's final target. The link's folder must be resolved."""
+    at, left, hops = link.parent, list(reversed(Path(os.readlink(link)).parts)), 0
+    while left and hops < MAX_HOPS:
+        name = left.pop()
+        if name == "..":
+            at = at.parent
+            continue
+        yield (path := at / name)
+        if (further := link_target(path)) is None:
+            at = path
+        else:
+            left += reversed(Path(further).parts)
+            hops += 1
 
 
 def inside_target(link: Path, top: Path) -> str | None:

@@ -1,7 +1,8 @@
 """Private data analysis: you send questions and programs to the data's owner, and the data stays with the owner.
 
 * A `TableOwner` answers questions under its `Terms`, with differential privacy (extra ``data``). `ask` sends a `Count`,
-  `Sum`, `Mean` or `Histogram` to several owners, and combines their answers into a `Statistic`.
+  `Sum`, `Mean` or `Histogram` to several owners, and combines their answers into a `Statistic`. `margin_of` returns
+  the accuracy of a question before it spends any budget.
 * `overlap` finds the entries that you share with a `ListOwner`, by private set intersection (extra ``security``).
 * A `GenomeOwner` answers whether its cohort carries an allele, and `Beacon` serves GA4GH Beacon v2 (extra ``web``).
 * `run_at` runs a WebAssembly program on an owner's table, after a person's approval (extras ``wasm`` and ``security``).
@@ -9,7 +10,7 @@
 
 from __future__ import annotations
 
-from ._ask import Statistic, ask
+from ._ask import Statistic, ask, margin_of
 from ._beacon import Beacon
 from ._genome_owner import GenomeOwner
 from ._list_owner import ListOwner
@@ -23,6 +24,7 @@ __all__ = [
     "TableOwner",
     "Terms",
     "ask",
+    "margin_of",
     "Count",
     "Sum",
     "Mean",

@@ -5,20 +5,25 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from math import ceil, hypot
 from typing import TypeVar
 
 from .._subjects import check_name
-from .._validation import listed, shown, text
+from .._validation import count, listed, shown, text
 from ..agents._request_and_gather import Speaker
-from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
+from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationError, NoResponders, Refused, SchemaMismatch
 from ._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers, read_columns, write_columns
 from ._noise import margin_factor, scales
-from ._questions import Count, Histogram, Mean, Sum, TableQuery, written
+from ._questions import Count, Histogram, Mean, Sum, TableQuery, WrittenQuestion, written
 from ._terms import Column, NumericColumn, millionths
 
 T = TypeVar("T")
+LISTEN_S = 0.25
+"""The least time for which an asker listens for a second owner of a name."""
+MAX_LISTEN_S = 3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +37,15 @@ class Statistic:
         margin: Each true value is within this distance of its noisy value, with a probability of 95 %.
         owners: The owners whose answers are included.
         failures: The error of each owner that is not included, keyed by the owner's name.
+        read_at: When each owner read the table behind its answer. A repeated question gets a stored answer, which may
+            be from a table that has changed since. An owner that runs an earlier release is not listed.
     """
 
     values: dict[str, float]
     margin: float
     owners: list[str]
     failures: dict[str, AgentBusError]
+    read_at: dict[str, datetime] = field(default_factory=dict[str, datetime])
 
     @property
     def value(self) -> float:
@@ -73,37 +81,115 @@ async def ask(
         other owners.
 
     Raises:
-        ConfigurationError: The question does not fit the owners' `Terms`, or the terms differ between owners. No
-            privacy budget was spent.
+        ConfigurationError: The question does not fit the owners' `Terms`, the terms differ between owners, or two
+            processes use one owner's name. No privacy budget was spent.
         BudgetExceeded: No owner has enough budget. The message says how much is left.
         AllFailed: Several owners were asked, and none has answered. If only one owner was asked, that owner's error is
             raised instead.
     """
     asked, cost = written(question), millionths(epsilon)
-    used, owners = asked.column_names(), _owner_names(to)
     failures: dict[str, AgentBusError] = {}
+    began_s = asyncio.get_running_loop().time()
+    query, columns, owners = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
+    await check_unique(node, owners, began_s)
+    request = AskStatistic(
+        **asked._asdict(), millionths=cost, columns=write_columns(columns), rows_per_person=query.rows_per_person
+    )
+
+    async def answer_of(owner: str) -> NoisyNumbers:
+        reply = await node.request(request, NoisyNumbers, to=owner, timeout_s=timeout_s)
+        if len(reply.numbers) != sum(length for length, _ in query.sizes) or reply.read_at_s >= 1 << 36:
+            raise SchemaMismatch(f"the answer of {owner} does not fit the question")
+        return reply
+
+    answers = await _from_each(owners, answer_of, failures)
+    values, margin = combined(query, cost, [each.numbers for each in answers.values()])
+    read_at = {owner: datetime.fromtimestamp(each.read_at_s, UTC) for owner, each in answers.items() if each.read_at_s}
+    return Statistic(values, margin, list(answers), failures, read_at)
+
+
+async def margin_of(
+    node: Speaker,
+    question: Count | Sum | Mean | Histogram,
+    *,
+    epsilon: float,
+    to: str | Sequence[str],
+    rows: int | None = None,
+    timeout_s: float = 60.0,
+) -> float:
+    """Return the `Statistic.margin` that `ask` would have with the same arguments, without spending any budget.
+
+    Args:
+        node: As for `ask`.
+        question: As for `ask`.
+        epsilon: As for `ask`.
+        to: As for `ask`. The margin is for an answer that includes all these owners.
+        rows: Your estimate of how many rows match the question at all owners together. Only a `Mean` needs it. The
+            result is then the largest margin for that many rows, which applies if the mean is at a bound.
+        timeout_s: How long to wait for each owner's terms.
+
+    Raises:
+        ConfigurationError: As for `ask`, or `rows` is missing for a mean.
+        AgentBusError: An owner has not sent its terms.
+    """
+    asked, cost = written(question), millionths(epsilon)
+    if asked.kind == Mean.kind and (rows is None or count("rows", rows) < 1):
+        raise ConfigurationError(
+            "the margin of a mean depends on the number of rows, which is private. Give an estimate, such as "
+            "--rows 5000 (rows=5000)"
+        )
+    failures: dict[str, AgentBusError] = {}
+    query, _, owners = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
+    if failures:
+        raise next(iter(failures.values()))
+    answers = [[0] * sum(length for length, _ in query.sizes) for _ in owners]
+    if query.kind == Mean.kind and rows and isinstance(query.column, NumericColumn):
+        answers[0] = [rows * (query.column.high - query.column.low), rows]
+    return combined(query, cost, answers)[1]
+
+
+async def _agreed_query(
+    node: Speaker, asked: WrittenQuestion, owners: list[str], timeout_s: float, failures: dict[str, AgentBusError]
+) -> tuple[TableQuery, list[Column], list[str]]:
+    """Compare the owners' terms. Return the query, the columns that it uses, and the owners that have replied."""
+    bounds: dict[str, int] = {}
 
     async def terms_of(owner: str) -> dict[str, Column]:
         offer = await node.request(DescribeData(), DataOffer, to=owner, timeout_s=timeout_s)
         if offer.kind != "table":
             raise Refused(f"{owner} has a {offer.kind}, not a table. agentbus data ls shows the owners")
+        bounds[owner] = offer.rows_per_person or 1
         return read_columns(offer.columns)
 
     terms = await _from_each(owners, terms_of, failures)
-    for name in used:
+    for name in asked.column_names():
         _compare(name, terms)
-    columns = next(iter(terms.values()))
-    query = TableQuery(asked, columns)
-    request = AskStatistic(**asked._asdict(), millionths=cost, columns=write_columns(columns[name] for name in used))
+    if len({bounds[owner] for owner in terms}) > 1:
+        found = ", ".join(f"{owner} has {bounds[owner]}" for owner in terms)
+        raise ConfigurationError(
+            f"the terms for rows_per_person differ: {found}. Nothing was spent. Ask these owners separately, or agree "
+            "on the same terms"
+        )
+    first, columns = next(iter(terms.items()))
+    query = TableQuery(asked, columns, bounds[first])
+    return query, [columns[name] for name in asked.column_names()], list(terms)
 
-    async def answer_of(owner: str) -> Sequence[int]:
-        reply = await node.request(request, NoisyNumbers, to=owner, timeout_s=timeout_s)
-        if len(reply.numbers) != sum(length for length, _ in query.sizes):
-            raise SchemaMismatch(f"the answer of {owner} does not fit the question")
-        return reply.numbers
 
-    answers = await _from_each(list(terms), answer_of, failures)
-    return Statistic(*combined(query, cost, list(answers.values())), list(answers), failures)
+async def check_unique(node: Speaker, owners: Sequence[str], began_s: float) -> None:
+    """Raise `ConfigurationError` if two processes describe themselves under the name of one of these owners.
+
+    The owners' lease does not cover a broker without storage, or an owner of an earlier release. A request by name
+    reaches only one process, so this request goes to all. The number of replies is unknown, so the wait is a multiple
+    of the time that the owners have needed for a request by name, which was sent at `began_s`.
+    """
+    listen_s = min(MAX_LISTEN_S, LISTEN_S + 2 * (asyncio.get_running_loop().time() - began_s))
+    with suppress(NoResponders):
+        replies = Counter(reply.sender for reply in await node.gather(DescribeData(), DataOffer, timeout_s=listen_s))
+        if twice := [owner for owner in owners if replies[owner] > 1]:
+            raise ConfigurationError(
+                f"several processes use the same name {twice[0]!r}, and each has its own budget. Nothing was spent. "
+                "Ask the owner to stop all but one"
+            )
 
 
 def combined(query: TableQuery, cost: int, answers: Sequence[Sequence[int]]) -> tuple[dict[str, float], float]:

@@ -8,13 +8,16 @@ from functools import partial
 from math import inf
 from typing import ClassVar
 
-from .._validation import number, text
+from .._validation import number, shown, text
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ConfigurationError, Refused, said
 from ._ask import _owner_names  # pyright: ignore[reportPrivateUsage]
-from ._codec import AlleleAnswer, AskAllele
+from ._assemblies import assemblies_of, assembly_key, chromosome_key
+from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
+from ._genome_owner import needs_check
+from ._vcf import Allele
 
 PORT = 5050
 BEACON_ID = "org.example.beacon"
@@ -23,7 +26,8 @@ BEACON_ID = "org.example.beacon"
 class Beacon(Agent):
     """Serves GA4GH Beacon v2 for several `GenomeOwner` agents. It needs the ``web`` package extra.
 
-    The answer is yes if at least one owner answers yes, and no if all owners answer no. In any other case, the client
+    A question goes to the owners that have the requested assembly. The answer is yes if at least one of them answers
+    yes, and no if all of them answer no. In any other case, the client
     gets an error. Each owner must list this agent's name in its `askers`. The name is ``beacon`` by default.
 
     Args:
@@ -66,6 +70,7 @@ class Beacon(Agent):
         self._id = text("beacon_id", beacon_id)
         self._organization = text("organization", organization or beacon_id)
         self._timeout_s = timeout_s
+        self._assemblies: dict[str, str] = {}  # the assembly that each owner has reported last
 
     @lifespan
     async def serve(self, ctx: Context) -> AsyncIterator[None]:
@@ -79,19 +84,24 @@ class Beacon(Agent):
             yield
 
     async def _exists(self, ctx: Context, question: AskAllele) -> bool:
-        """Ask all owners. Raises `Refused` for another assembly, and `Busy` if an owner has not answered."""
-        assemblies: dict[str, str] = {}
+        """Ask the owners. Raises `Refused` for an unknown assembly or chromosome, and `Busy` for a missing answer."""
+        wanted = [assembly_key(question.assembly)] if question.assembly else assemblies_of(question.chromosome)
+        try:
+            question.chromosome = chromosome_key(question.chromosome, question.assembly or wanted[0])
+        except ValueError as error:
+            raise Refused(f"{error}. Correct referenceName or assemblyId") from None
+        answers: list[AlleleAnswer] = []
         failures: dict[str, str] = {}
 
         async def ask(owner: str) -> bool:
             try:
-                answer = await ctx.request(question, AlleleAnswer, to=owner, timeout_s=self._timeout_s)
+                answer = await self._ask(ctx, owner, question, wanted)
             except AgentBusError as error:
                 ctx.log.warning("an owner has not answered", owner=owner, error=said(error))
-                failures[owner] = type(error).__name__  # The text may describe the realm, so clients do not get it.
+                if owner not in self._assemblies or assembly_key(self._assemblies[owner]) in wanted:
+                    failures[owner] = type(error).__name__  # Clients do not get the text, which may describe the realm.
                 return False
-            if not answer.HasField("exists"):
-                assemblies[owner] = answer.other_assembly
+            answers.append(answer)
             return answer.exists
 
         tasks = [asyncio.create_task(ask(owner), name=f"{ctx.me}: ask {owner}") for owner in self._owners]
@@ -103,10 +113,34 @@ class Beacon(Agent):
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        if assemblies:
-            found = " and ".join(sorted(set(assemblies.values())))
-            raise Refused(f"this beacon has genomes of the assembly {found}. Ask with its assemblyId and its positions")
         if failures:
             missing = ", ".join(f"{owner} ({kind})" for owner, kind in sorted(failures.items()))
             raise Busy(f"the answer is unknown, because these owners have not answered: {missing}. Try again later")
-        return False
+        if any(answer.HasField("exists") for answer in answers):
+            return False
+        if any(answer.unknown_chromosome for answer in answers):
+            raise Refused(
+                f"referenceName={shown(question.chromosome)} is not a known chromosome. Give a name such as 2 or chr2, "
+                "or a RefSeq accession of the assembly"
+            )
+        found = " and ".join(sorted(set(self._assemblies.values())))
+        raise Refused(f"this beacon has genomes of the assembly {found}. Ask with its assemblyId and its positions")
+
+    async def _ask(self, ctx: Context, owner: str, question: AskAllele, wanted: Sequence[str]) -> AlleleAnswer:
+        """Send the question only if the owner has a wanted assembly. The owner may have changed its assembly."""
+        if assembly_key(self._assemblies.get(owner, "")) not in wanted:
+            offer = await ctx.request(DescribeData(), DataOffer, to=owner, timeout_s=self._timeout_s)
+            if offer.kind != "cohort":
+                raise Refused(f"{owner} has a {offer.kind}, not a cohort. agentbus data ls shows the owners")
+            self._assemblies[owner] = offer.assembly
+        assembly = self._assemblies[owner]
+        if assembly_key(assembly) not in wanted:
+            return AlleleAnswer(other_assembly=assembly)
+        allele = Allele(question.chromosome, question.start, question.reference, question.alternate)
+        own = AskAllele(assembly=assembly, **allele._asdict())
+        answer = await ctx.request(own, AlleleAnswer, to=owner, timeout_s=self._timeout_s)
+        if answer.HasField("other_assembly"):
+            self._assemblies[owner] = answer.other_assembly
+        elif answer.HasField("exists") and not (answer.exists or answer.checked) and needs_check(allele, assembly):
+            raise Refused(f"{owner} may not have understood the wildcard or the chromosome. Upgrade its agentbus")
+        return answer

@@ -1,4 +1,5 @@
-"""The requests and responses of GA4GH Beacon v2, for sequence queries with the granularity ``boolean``.
+"""The requests and responses of GA4GH Beacon v2, for sequence queries, which get answers of the granularity
+``boolean``.
 
 A parameter that would change the question is refused, never ignored, so that no client mistakes the answer.
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any, cast
 
 from starlette.applications import Starlette
@@ -21,8 +23,9 @@ from starlette.routing import Route
 from .._validation import shown
 from .._web import web_app
 from ..errors import Busy, Refused
+from ._assemblies import assemblies_of
 from ._codec import AskAllele
-from ._vcf import ACCESSION, BASES
+from ._vcf import BASES
 
 API_VERSION = "v2.1.1"
 MAX_BODY_BYTES = 1 << 18
@@ -31,6 +34,29 @@ IGNORED = {"skip", "limit", "pagination", "includeResultsetResponses", "requeste
 """Parameters that cannot change a boolean answer."""
 GRANULARITIES = ("boolean", "count", "record")
 VARIANTS = {"entityType": "genomicVariant", "schema": "ga4gh-beacon-variant-v2.0.0"}
+_SCHEMAS = f"https://raw.githubusercontent.com/ga4gh-beacon/beacon-v2/{API_VERSION}"
+_DESCRIPTION = "Answers whether an allele is known, at /g_variants with the granularity boolean."
+_ENTRY_TYPES = {
+    "genomicVariant": {
+        "id": "genomicVariant",
+        "name": "Genomic variants",
+        "partOfSpecification": f"Beacon {API_VERSION}",
+        "defaultSchema": {
+            "id": VARIANTS["schema"],
+            "name": "Default schema for a genomic variation",
+            "referenceToSchemaDefinition": (
+                f"{_SCHEMAS}/models/json/beacon-v2-default-model/genomicVariations/defaultSchema.json"
+            ),
+        },
+        "nonFilteredQueriesAllowed": False,
+    }
+}
+_CONFIGURATION = {
+    "$schema": f"{_SCHEMAS}/framework/json/configuration/beaconConfigurationSchema.json",
+    "maturityAttributes": {"productionStatus": "PROD"},
+    "securityAttributes": {"defaultGranularity": "boolean", "securityLevels": ["PUBLIC"]},
+    "entryTypes": _ENTRY_TYPES,
+}
 _NAME = re.compile(r"[!-~]{1,200}")
 _POSITION = re.compile(r"[0-9]{1,18}")
 
@@ -48,7 +74,18 @@ class BeaconApi:
         self._exists = exists
 
     def app(self, host: str, public_url: str) -> Starlette:
-        routes = [Route(path, self._info) for path in ("/", "/info", "/info/")]
+        pages = {
+            "/info": self._info,
+            "/service-info": partial(self._service_info, public_url),
+            "/configuration": partial(self._constant, _CONFIGURATION),
+            "/entry_types": partial(self._constant, {"entryTypes": _ENTRY_TYPES}),
+            "/map": partial(self._map, public_url),
+            "/filtering_terms": partial(self._constant, {"filteringTerms": []}),
+        }
+        routes = [
+            Route("/", self._info),
+            *(Route(path + end, page) for path, page in pages.items() for end in ("", "/")),
+        ]
         routes += [Route(path, self._variants, methods=["GET", "POST"]) for path in ("/g_variants", "/g_variants/")]
         app = web_app(routes, host=host, public_url=public_url, max_body_bytes=MAX_BODY_BYTES)
         app.add_exception_handler(HTTPException, self._no_route)
@@ -61,9 +98,30 @@ class BeaconApi:
             "apiVersion": API_VERSION,
             "environment": "prod",
             "organization": {"id": self._organization, "name": self._organization},
-            "description": "Answers whether an allele is known, at /g_variants with the granularity boolean.",
+            "description": _DESCRIPTION,
         }
         return _json({"meta": self._meta(), "response": info})
+
+    async def _service_info(self, public_url: str, request: Request) -> Response:
+        return _json(
+            {
+                "id": self._id,
+                "name": f"Beacon of {self._organization}",
+                "type": {"group": "org.ga4gh", "artifact": "beacon", "version": API_VERSION},
+                "organization": {"name": self._organization, "url": _root(public_url, request)},
+                "version": API_VERSION,
+                "environment": "prod",
+                "description": _DESCRIPTION,
+            }
+        )
+
+    async def _map(self, public_url: str, request: Request) -> Response:
+        variants = {"entryType": "genomicVariant", "rootUrl": f"{_root(public_url, request)}/g_variants"}
+        schema = f"{_SCHEMAS}/framework/json/configuration/beaconMapSchema.json"
+        return await self._constant({"$schema": schema, "endpointSets": {"genomicVariant": variants}}, request)
+
+    async def _constant(self, response: Mapping[str, Any], request: Request) -> Response:
+        return _json({"meta": self._meta(), "response": response})
 
     async def _variants(self, request: Request) -> Response:
         granularity = "boolean"
@@ -72,9 +130,9 @@ class BeaconApi:
             for name, value in request.query_params.multi_items():
                 _add(given, {name: value})
             asked = given.pop("requestedGranularity", None) or "boolean"
-            granularity = asked if asked in GRANULARITIES else "boolean"
-            if asked != "boolean":
-                raise Refused(f"the granularity {shown(asked)} is not offered. Use requestedGranularity=boolean")
+            if asked not in GRANULARITIES:
+                raise Refused(f"the granularity {shown(asked)} is unknown. Use requestedGranularity=boolean")
+            granularity = asked  # The standard lets a beacon answer with less detail than was requested.
             exists = await self._exists(_question(given))
         except (Refused, Busy) as error:
             return self._error(400 if isinstance(error, Refused) else 503, str(error), granularity)
@@ -83,7 +141,7 @@ class BeaconApi:
 
     async def _no_route(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
-        response = self._error(error.status_code, "this beacon serves only GET /info, and GET and POST /g_variants")
+        response = self._error(error.status_code, "this beacon answers queries only at /g_variants. See GET /map")
         response.headers.update(error.headers or {})
         return response
 
@@ -102,6 +160,10 @@ class BeaconApi:
             "requestedGranularity": granularity,
         }
         return self._meta() | {"returnedGranularity": "boolean", "receivedRequestSummary": summary}
+
+
+def _root(public_url: str, request: Request) -> str:
+    return (public_url or str(request.base_url)).rstrip("/")
 
 
 def _json(content: Mapping[str, Any], status: int = 200) -> Response:
@@ -140,7 +202,8 @@ def _question(given: Mapping[str, Any]) -> AskAllele:
     remedy = f"Ask for one allele, with {', '.join(ALLELE)}"
     if others := given.keys() - ALLELE:
         raise Refused(f"the parameter {shown(min(others))} is not supported. {remedy}")
-    if missing := [name for name in ALLELE if name not in given]:
+    implied = bool(assemblies_of(str(given.get("referenceName"))))  # A RefSeq accession belongs to an assembly.
+    if missing := [name for name in ALLELE if name not in given and not (name == "assemblyId" and implied)]:
         raise Refused(f"the question lacks {', '.join(missing)}. {remedy}")
 
     def checked(name: str, pattern: re.Pattern[str], wanted: str) -> str:
@@ -151,12 +214,9 @@ def _question(given: Mapping[str, Any]) -> AskAllele:
             raise Refused(f"{name}={shown(given[name])} is not supported. Give {wanted}")
         return str(value)  # pyright: ignore[reportUnknownArgumentType]
 
-    chromosome = checked("referenceName", _NAME, "a chromosome such as 2 or chr2")
-    if ACCESSION.fullmatch(chromosome):
-        raise Refused(f"referenceName={chromosome!r} is not supported. Give a chromosome such as 2 or chr2")
     return AskAllele(
-        assembly=checked("assemblyId", _NAME, "a name such as GRCh37"),
-        chromosome=chromosome,
+        assembly=checked("assemblyId", _NAME, "a name such as GRCh37") if "assemblyId" in given else "",
+        chromosome=checked("referenceName", _NAME, "a chromosome such as 2 or chr2"),
         start=int(checked("start", _POSITION, "one position, counted from 0")),
         reference=checked("referenceBases", BASES, "the letters A, C, G, T and N"),
         alternate=checked("alternateBases", BASES, "one allele of the letters A, C, G, T and N"),

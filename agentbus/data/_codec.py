@@ -20,7 +20,8 @@ from ..wire.v1.data_pb2 import (
     ReleaseOutput,
     RunAtData,
 )
-from ._terms import Column, NumericColumn, column_of, folded
+from ._csv_file import folded
+from ._terms import Column, NumericColumn, column_of
 
 __all__ = [
     "AlleleAnswer",

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from typing import ClassVar
 
-from .._validation import count, text
+from .._validation import count, listed, shown, text
 from ..agents._agent import Agent, kept
 from ..agents._decorators import on_start, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError, Refused
+from ..transports.embedded._config import state_home
+from ._assemblies import assembly_key, chromosome_key, known_chromosomes
+from ._budget_owner import warn_of_unverified_askers
 from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
-from ._table_owner import warn_of_unverified_askers
+from ._cohort import Cohort
 from ._terms import asker_names, check_asker
-from ._vcf import BASES, Allele, assembly_key, read_alleles
+from ._vcf import BASES, Allele
 
 LEAST = 5
 
@@ -22,13 +26,16 @@ LEAST = 5
 class GenomeOwner(Agent):
     """Answers, with yes or no, whether enough samples of a cohort carry an allele. See `Beacon`.
 
-    The agent is named after its node. The constructor reads the file, and keeps neither genotypes nor counts.
+    The agent is named after its node. The constructor reads the files, or their cache if they are unchanged.
 
     Args:
-        file: The path of a VCF file with genotypes, which may be compressed with gzip or bgzip.
+        file: The path of a VCF file with genotypes, which may be compressed with gzip or bgzip, or a list of such
+            paths. Samples that have the same name in several files are one person.
         assembly: The reference genome of the file's positions, such as ``"GRCh37"``.
         askers: The names of the agents or nodes that may ask.
         least: The minimum number of samples that must carry an allele for the answer to be yes.
+        cache: The folder for the cache, which names the carriers of rare alleles. The default is ``genomes`` in
+            ``$AGENTBUS_HOME``.
 
     Raises:
         BadInput: The file cannot be read, or is not a VCF file with genotypes.
@@ -39,7 +46,13 @@ class GenomeOwner(Agent):
     named_after_node: ClassVar[bool] = True
 
     def __init__(
-        self, file: str | os.PathLike[str], *, assembly: str, askers: Iterable[str], least: int = LEAST
+        self,
+        file: str | os.PathLike[str] | Iterable[str | os.PathLike[str]],
+        *,
+        assembly: str,
+        askers: Iterable[str],
+        least: int = LEAST,
+        cache: str | os.PathLike[str] | None = None,
     ) -> None:
         self._askers = kept(self, "askers", lambda: asker_names(askers))
         if not self._askers:
@@ -50,12 +63,15 @@ class GenomeOwner(Agent):
         if count("least", least) < 1:
             raise ConfigurationError(f"least={least} is invalid. Use a number of samples above 0")
         # A restart must not read the file again, because its errors quote lines and would reach the realm's history.
-        self._alleles = kept(self, "alleles", lambda: read_alleles(file, least, self._assembly))
+        self._cohort = kept(self, "cohort", lambda: Cohort(_paths(file), least, self._assembly, _folder(cache)))
 
     @on_start
     async def warn(self, ctx: Context) -> None:
         """Log a warning if the owner can never say yes, or cannot verify who asks."""
-        if not self._alleles:
+        ctx.log.info("the cohort was read", files_from_cache=self._cohort.cached)
+        for warning in self._cohort.warnings:
+            ctx.log.warning(warning)
+        if not self._cohort.alleles:
             ctx.log.warning("no allele has enough carriers, so every answer is no")
         warn_of_unverified_askers(ctx)
 
@@ -72,5 +88,29 @@ class GenomeOwner(Agent):
             return AlleleAnswer(other_assembly=self._assembly)
         if not (BASES.fullmatch(request.reference) and BASES.fullmatch(request.alternate)):
             raise Refused("the question has no valid bases. Use the letters A, C, G, T and N")
-        allele = Allele(request.chromosome, request.start, request.reference, request.alternate)
-        return AlleleAnswer(exists=allele.normalized(self._assembly) in self._alleles)
+        try:
+            chromosome = chromosome_key(request.chromosome, self._assembly)
+        except ValueError:
+            return AlleleAnswer(unknown_chromosome=True)
+        if chromosome not in self._cohort.chromosomes:
+            return AlleleAnswer(unknown_chromosome=True)
+        allele = Allele(chromosome, request.start, request.reference.upper(), request.alternate.upper())
+        return AlleleAnswer(exists=self._cohort.has(allele), checked=needs_check(allele, self._assembly))
+
+
+def needs_check(allele: Allele, assembly: str) -> bool:
+    """Return whether an owner of an earlier release could answer no without having understood the question."""
+    known = known_chromosomes(assembly)
+    return allele.has_wildcard or (bool(known) and allele.chromosome not in known)
+
+
+def _paths(given: object) -> list[Path]:
+    found = [given] if isinstance(given, str | os.PathLike) else listed(given) or []
+    paths = [Path(each) for each in found if isinstance(each, str | os.PathLike)]  # pyright: ignore[reportUnknownArgumentType]
+    if not paths or len(paths) < len(found):  # pyright: ignore[reportUnknownArgumentType]
+        raise ConfigurationError(f"file={shown(given)} is invalid. Give the path of a VCF file, or a list of paths")
+    return paths
+
+
+def _folder(cache: str | os.PathLike[str] | None) -> Path:
+    return state_home() / "genomes" if cache is None else Path(cache)

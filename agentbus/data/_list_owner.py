@@ -8,22 +8,23 @@ from collections.abc import AsyncIterator, Iterable
 from typing import ClassVar
 
 from .._validation import count, text
-from ..agents._agent import Agent, kept
+from ..agents._agent import kept
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError
+from ._budget_owner import BudgetOwner
 from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
-from ._owner_folder import OwnerFolder
-from ._private_table import read_entries
+from ._csv_file import CsvFormat, Summary
+from ._private_table import read_list
 from ._set_intersection import POINT, Blinder, check_allowance, distinct, point_of, sodium
-from ._table_owner import warn_of_unverified_askers
-from ._terms import asker_names, check_asker
+from ._terms import asker_names
 
 
-class ListOwner(Agent):
+class ListOwner(BudgetOwner):
     """Lets other agents or nodes find out which of their entries are in a private list. See `overlap`.
 
-    The agent is named after its node. The constructor reads the list.
+    The agent is named after its node. The constructor reads the list. If the broker has storage, the agent holds a
+    lease on its name, and a second owner of that name does not start.
 
     Args:
         table: The path of a CSV file.
@@ -35,6 +36,11 @@ class ListOwner(Agent):
             at a time.
         new: Set this to true for the first start, when `folder` has no records yet. If `new` is false, a folder without
             records is an error. Existing records are never reset.
+        encoding: The file's encoding, as in `Terms`.
+        header: The number of the header's line, as in `Terms`.
+        missing: The cells that are not entries. This list replaces the default, which has words such as ``NULL``,
+            ``NA`` and ``#N/A``. An empty cell is never an entry.
+        one_row_per_line: Whether each line below the header is one row, as in `Terms`.
 
     Raises:
         BadInput: The file cannot be read, or lacks the column.
@@ -43,7 +49,6 @@ class ListOwner(Agent):
     """
 
     description: ClassVar[str] = "Finds common entries with a private list."
-    named_after_node: ClassVar[bool] = True
     __agentbus_singleton__: ClassVar[str] = "each copy would count the tested entries separately"
     __agentbus_no_failover__ = "the tested entries are stored in a local folder that a standby cannot read"
 
@@ -56,33 +61,40 @@ class ListOwner(Agent):
         most: int,
         folder: str | os.PathLike[str],
         new: bool = False,
+        encoding: str | None = None,
+        header: int | None = None,
+        missing: Iterable[str] | None = None,
+        one_row_per_line: bool = False,
     ) -> None:
         sodium()
-        self._askers = kept(self, "askers", lambda: asker_names(askers))
         self._most = count("most", most)
         if not 0 < self._most < 1 << 63:
             raise ConfigurationError(f"most={most} is invalid. Use a number of entries above 0")
+        settings = kept(self, "format", lambda: CsvFormat.of(encoding, header, missing, one_row_per_line))
+        super().__init__(kept(self, "askers", lambda: asker_names(askers)), folder, new)
         # A restart must not read the list again, because its errors quote cells and would reach the realm's history.
-        self._folder = kept(self, "folder", lambda: OwnerFolder(folder, new=new))
-        self._points = kept(self, "points", lambda: _read_points(table, text("column", column)))
+        self._points, self._summary = kept(self, "list", lambda: _read_points(table, text("column", column), settings))
         self._tested = Counter[str]()
 
     @lifespan
     async def use_folder(self, ctx: Context) -> AsyncIterator[None]:
-        """Lock the folder, and load how many entries each asker has tested."""
-        with self._folder.opened() as records:
+        """Take the name and the folder, and load how many entries each asker has tested."""
+        async with self._serving(self._summary, ctx) as records:
             self._tested.clear()
             for record in records:
                 if record["kind"] == "overlap":
                     self._tested[record["asker"]] += record["entries"]
             if not self._points:
                 ctx.log.warning("the list has no entries")
-            warn_of_unverified_askers(ctx)
             yield
 
     @rpc(DescribeData, DataOffer)
     async def offer(self, request: DescribeData, ctx: Context) -> DataOffer:
         """Return how many entries the sender may still test."""
+        await self._lease.check(ctx)
+        if request.entries:
+            async with self._admitted(ctx):
+                check_allowance(request.entries, self._left(ctx.sender), ctx.me)
         if ctx.sender not in self._askers:
             return DataOffer(kind="list")
         return DataOffer(kind="list", budget=self._most, left=self._left(ctx.sender))
@@ -90,13 +102,14 @@ class ListOwner(Agent):
     @rpc(AskOverlap, OverlapPoints)
     async def intersect(self, request: AskOverlap, ctx: Context) -> OverlapPoints:
         """Multiply the asker's points and the list's points by a new secret."""
-        check_asker(self._askers, ctx.sender, ctx.me)
-        check_allowance(len(request.points) // POINT, self._left(ctx.sender), ctx.me)
-        blinder = Blinder(ctx.work)
-        asked = await blinder.points(request.points)
-        owned = await blinder.points(self._points)
-        await ctx.work(owned.sort)  # The order of the file would tell the asker where a common entry stands.
-        await ctx.work(self._charge, len(asked), ctx.sender, ctx.me, ctx.clock())
+        async with self._admitted(ctx):
+            check_allowance(len(request.points) // POINT, self._left(ctx.sender), ctx.me)
+            blinder = Blinder(ctx.work)
+            asked = await blinder.points(request.points)
+            owned = await blinder.points(self._points)
+            await ctx.work(owned.sort)  # The order of the file would tell the asker where a common entry stands.
+            await self._lease.check(ctx)  # A long list takes minutes.
+            await ctx.work(self._charge, len(asked), ctx.sender, ctx.me, ctx.clock())
         return OverlapPoints(asked=b"".join(asked), owned=b"".join(owned))
 
     def _left(self, asker: str) -> int:
@@ -109,6 +122,7 @@ class ListOwner(Agent):
             self._tested[asker] += entries
 
 
-def _read_points(table: str | os.PathLike[str], column: str) -> bytes:
+def _read_points(table: str | os.PathLike[str], column: str, settings: CsvFormat) -> tuple[bytes, Summary]:
     """Hash the list to points. This step needs no secret, so all questions share its result."""
-    return b"".join(map(point_of, distinct(read_entries(table, column))))
+    entries, summary = read_list(table, column, settings)
+    return b"".join(map(point_of, distinct(entries))), summary

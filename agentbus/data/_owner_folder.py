@@ -36,6 +36,11 @@ _FIELDS: dict[str, dict[str, type]] = {
 Record = dict[str, Any]
 
 
+def iso_time(seconds: float) -> str:
+    """Format a time as the records have it."""
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")
+
+
 class OwnerFolder:
     """The folder of one owner. Use it within `opened`.
 
@@ -110,8 +115,7 @@ class OwnerFolder:
 
     def append(self, kind: str, asker: str, now_s: float, **fields: object) -> None:
         """Write a record, and flush it to disk. Raises `StorageFailed`, after which no answer may be sent."""
-        time = datetime.fromtimestamp(now_s, UTC).isoformat(timespec="seconds")
-        line = json.dumps({"time": time, "kind": kind, "asker": asker, **fields}).encode() + b"\n"
+        line = json.dumps({"time": iso_time(now_s), "kind": kind, "asker": asker, **fields}).encode() + b"\n"
         failure = StorageFailed("the owner cannot write to its folder, and gave no answer. Tell the owner")
         with self.lock:
             if (descriptor := self._descriptor) is None or not self._unchanged(descriptor):

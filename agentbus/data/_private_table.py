@@ -10,18 +10,19 @@ import csv
 import io
 import os
 import re
-from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from decimal import Decimal
+from fractions import Fraction
 from functools import lru_cache, partial
-from typing import TextIO
+from itertools import islice
+from math import floor
+from typing import NamedTuple
 
-from ..tables import NOTHING, SHOWN, BadInput, Row, Table, cleaned, encoding_of
-from ..tables._table_reader import MAX_LINE
+from ..tables import NOTHING, SHOWN, BadInput, Row, cleaned
+from ._csv_file import EXAMPLES, CellCounts, CsvFormat, Summary, folded, opened
 from ._questions import NUMBER, Cells
-from ._terms import CategoryColumn, NumericColumn, Terms, folded
+from ._terms import CategoryColumn, Column, NumericColumn, Terms
 
 _GROUPED = {
     mark: re.compile(rf"[+-]?[1-9]\d{{0,2}}(?P<group>[{other}' ])(?:\d{{2,3}}(?P=group))*\d{{3}}(?:[{mark}]\d*)?")
@@ -34,9 +35,18 @@ _WITH_ZERO = re.compile(r"(-?\d+)[.,]0+")
 _INVISIBLE = re.compile(r"[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff]+")
 _SUMMARIES = frozenset(("total", "totals", "subtotal", "grandtotal", "sum", "summe", "average"))
 _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
+_SET_DECIMAL = 'Add decimal = "." or decimal = "," to the terms'
 
-CellReader = Callable[[str], tuple[int | None, str]]
-"""Returns what is stored for a cell, and the cell's text in the clean CSV. Raises `ValueError`."""
+
+class Cell(NamedTuple):
+    """What is stored for a cell, and the cell's text in the clean CSV, which is empty for a missing value."""
+
+    value: int | None
+    text: str
+    out_of_bounds: bool = False
+
+
+_MISSING = Cell(None, "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,16 +54,13 @@ class PrivateTable:
     """A table in memory.
 
     Attributes:
-        rows: The number of people.
         cells: The columns of the terms.
         clean: All columns as UTF-8 with commas. It is empty unless the terms allow programs.
-        warnings: What the owner should know about cells that are left out.
     """
 
-    rows: int
     cells: Cells
     clean: bytes
-    warnings: list[str]
+    summary: Summary
 
 
 def comparable(entry: str) -> str:
@@ -65,148 +72,233 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
     """Read a table under its terms. Raises `BadInput`."""
     columns = terms.columns
     cells: dict[str, list[int | None]] = {name: [] for name in columns}
-    people: dict[str, int] = {}
-    unknown = Counter[str]()
+    counts = {name: CellCounts() for name in columns}
     clean = io.StringIO()
     writer = csv.writer(clean, lineterminator="\n")
-    with _opened(path, [terms.person, *(column.name for column in columns.values())]) as table:
+    with opened(path, [terms.person, *(column.name for column in columns.values())], terms.csv_format) as file:
+        table, summary = file.table, file.summary
         person = table.place(terms.person)
-        readers = [(name, table.place(each.name), _reader(each, terms.decimal)) for name, each in columns.items()]
+        people = _People(terms, table.header[person])
+        readers = [(name, table.place(each.name), _reader(each, terms)) for name, each in columns.items()]
         names = {person: terms.person} | {place: columns[name].name for name, place, _ in readers}
         header = {place: name for place, cell in enumerate(table.header) if (name := names.get(place, cell))}
         writer.writerow(header.values())
-        for row in table.rows():
-            _add_person(people, row, person, table)
+        for row in file.rows():
             texts = list(row.cells)
-            _check_quotes(row, table)
-            for name, place, read in readers:
-                try:
-                    cell, texts[place] = read(row.cells[place])
-                except ValueError as error:
-                    found = f"{columns[name].name} is {row.cells[place][:SHOWN]!r}"
-                    raise BadInput(f"{table.name}, line {row.line}: {found}, {error}") from None
-                cells[name].append(cell)
-                unknown[name] += cell is None and bool(texts[place])
+            try:
+                key = people.add(row.cells[person], row.line)
+                for name, place, read in readers:
+                    cell = _read_cell(read, row, place, columns[name], counts[name])
+                    cells[name].append(cell.value)
+                    texts[place] = cell.text
+            except ValueError as error:
+                raise BadInput(f"{table.name}, line {row.line}: {error}") from None
+            if summary.rows <= EXAMPLES:
+                values = (f"{each.name}={_shown(each, cells[name][-1])}" for name, each in columns.items())
+                summary.examples.append(", ".join([f"{terms.person}={key}", *values]))
             if terms.approvers:
                 writer.writerow([texts[place].strip() for place in header])
-    warnings = [
-        f"column {name!r} has unknown categories in {count} of its cells" for name, count in unknown.items() if count
-    ]
-    warnings += [f"column {name!r} has no values" for name in columns if cells[name].count(None) == len(people)]
-    return PrivateTable(len(people), cells, clean.getvalue().encode() if terms.approvers else b"", warnings)
+    summary.people = len(people.lines)
+    summary.columns = {columns[name].name: each for name, each in counts.items()}
+    summary.warnings += [*people.warnings, *_column_warnings(counts, summary.rows)]
+    return PrivateTable(cells, clean.getvalue().encode() if terms.approvers else b"", summary)
 
 
-def read_entries(path: str | os.PathLike[str], column: str) -> list[str]:
-    """Return the cells of one column that are not empty. Raises `BadInput`."""
+def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) -> tuple[list[str], Summary]:
+    """Return the cells of one column that are not missing. Raises `BadInput`."""
     entries: list[str] = []
-    with _opened(path, [column]) as table:
-        place = table.place(column)
-        for row in table.rows():
-            _check_quotes(row, table)
+    counts, marked = CellCounts(), 0
+    with opened(path, [column], settings) as file:
+        place, summary = file.table.place(column), file.summary
+        heading = folded(file.table.header[place])
+        for row in file.rows():
             entry = cleaned(row.cells[place])
             if _ROUNDED.fullmatch(entry):
                 raise BadInput(
-                    f"{table.name}, line {row.line}: {column} is {entry!r}, which a spreadsheet has rounded. Export "
+                    f"{file.name}, line {row.line}: {column} is {entry!r}, which a spreadsheet has rounded. Export "
                     "the column again as text"
                 )
-            if entry and folded(entry) != folded(table.header[place]):  # joined files repeat their header
+            if _is_missing(entry, settings.markers):
+                counts.missing += 1
+                marked += bool(entry)
+            elif folded(entry) != heading:  # joined files repeat their header
                 entries.append(entry)
+        _check_entries(entries, f"{path}: ", column)
+    keys = dict.fromkeys(map(comparable, entries))
+    summary.people, summary.columns, summary.examples = len(keys), {column: counts}, list(islice(keys, EXAMPLES))
+    if marked and settings.missing is None:
+        summary.warnings.append(
+            f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. Set "
+            "`missing` to the words that stand for a missing entry"
+        )
+    summary.warnings += decimals_warning(entries)
+    return entries, summary
+
+
+def read_any(path: str | os.PathLike[str], settings: CsvFormat) -> Summary:
+    """Summarize a file whose use is not known. Each row counts as a person. Raises `BadInput`."""
+    with opened(path, None, settings) as file:
+        summary = file.summary
+        counts = [CellCounts() for _ in file.table.header]
+        for row in file.rows():
+            for each, cell in zip(counts, row.cells, strict=True):
+                each.missing += _is_missing(cell, settings.markers)
+            if summary.rows <= EXAMPLES:
+                summary.examples.append(", ".join(map(comparable, row.cells)))
+        summary.people = summary.rows
+        summary.columns = {name: each for name, each in zip(file.table.header, counts, strict=True) if name}
+    return summary
+
+
+def decimals_warning(entries: Iterable[str]) -> list[str]:
+    """Warn of entries such as 4711.0. They are not changed, because the codes 250.0 and 250 may be different."""
+    count = sum(bool(_WITH_ZERO.fullmatch(entry.strip())) for entry in entries)
+    text = (
+        f"{count:,} of the entries are whole numbers with decimals, which do not match the same numbers without "
+        "decimals. Export the column as text"
+    )
+    return [text] if count else []
+
+
+def _is_missing(cell: str, markers: Collection[str]) -> bool:
+    return folded(cell) in markers or not comparable(cell)
+
+
+def _check_entries(entries: list[str], where: str, column: str) -> None:
     if entries and all(map(_WITH_ZERO.fullmatch, entries)):
-        raise BadInput(f"{path}: {column} has whole numbers with decimals, such as {entries[0]!r}. Export it as text")
+        raise BadInput(f"{where}{column} has whole numbers with decimals, such as {entries[0]!r}. Export it as text")
     *others, last = entries or [""]
     if comparable(last).rstrip(":") in _SUMMARIES and others and not any(map(str.isalpha, others)):
-        raise BadInput(f"{path}: the last {column} is {last!r}, which looks like a summary of other rows. Delete it")
-    return entries
+        raise BadInput(f"{where}the last {column} is {last!r}, which looks like a summary of other rows. Delete it")
 
 
-@contextmanager
-def _opened(path: str | os.PathLike[str], wanted: Sequence[str]) -> Generator[Table]:
+class _People:
+    """Checks that each row names a person, and that no person has more rows than the terms allow.
+
+    Attributes:
+        lines: The lines of each person's rows.
+    """
+
+    def __init__(self, terms: Terms, column: str) -> None:
+        self._column, self._heading = column, comparable(column)
+        self._most = terms.rows_per_person
+        self._markers = terms.csv_format.markers
+        # With one row for each person, a single NA may well be somebody's initials, and a second NA is refused.
+        self._tolerant = terms.csv_format.missing is None and self._most == 1
+        self.lines: dict[str, list[int]] = {}
+        self.warnings: list[str] = []
+
+    def add(self, cell: str, line: int) -> str:
+        """Return the person as it is compared. Raises `ValueError`."""
+        person, found = comparable(cell), f"{self._column} is {cell[:SHOWN]!r}"
+        if whole := _WITH_ZERO.fullmatch(person):  # Joined files may spell one person as 17 and as 17.0.
+            person = whole[1]
+        if not person:
+            raise ValueError(f"{self._column} is empty. Name the person, or delete the row")
+        if _is_missing(cell, self._markers):
+            remedy = "Name the person, delete the row, or set `missing` to a list without this word"
+            if not self._tolerant:
+                raise ValueError(f"{found}, which stands for a missing value. {remedy}")
+            self.warnings.append(f"the person in line {line} is a word that stands for a missing value. {remedy}")
+        if person == self._heading:
+            raise ValueError("the header is repeated. Delete this row")
+        if person.rstrip(":") in _SUMMARIES:
+            raise ValueError(f"{found}, which looks like a summary of other rows. Delete this row")
+        lines = self.lines.setdefault(person, [])
+        if len(lines) == self._most:
+            raise ValueError(
+                f"{self._column} {cell[:SHOWN]!r} is also in line {lines[0]}, and has more rows than the "
+                f"{self._most:,} that the terms allow. Delete rows of this person, or raise `rows_per_person`"
+            )
+        lines.append(line)
+        return person
+
+
+def _read_cell(read: Callable[[str], Cell], row: Row, place: int, column: Column, counts: CellCounts) -> Cell:
     try:
-        with open(path, "rb") as file:
-            encoding = encoding_of(file)
-            file.seek(0)
-            guessed = encoding == "cp1252"
-            with io.TextIOWrapper(file, "latin-1" if guessed else encoding, newline="") as text:
-                yield Table(_decoded_lines(text) if guessed else text, os.fspath(path), wanted)
-    except OSError as error:
-        raise BadInput(f"cannot read {path}: {error.strerror or error}") from None
+        cell = read(row.cells[place])
+    except ValueError as error:
+        raise ValueError(f"{column.name} is {row.cells[place][:SHOWN]!r}, {error}") from None
+    counts.missing += not cell.text
+    counts.in_no_category += cell.value is None and bool(cell.text)
+    counts.out_of_bounds += cell.out_of_bounds
+    return cell
 
 
-def _decoded_lines(latin: TextIO) -> Iterator[str]:
-    """Decode each line on its own, so that one row in Windows-1252 does not change how rows in UTF-8 are read."""
-    for line in iter(partial(latin.readline, MAX_LINE + 1), ""):
-        raw = line.encode("latin-1")
-        try:
-            yield raw.decode()
-        except UnicodeDecodeError:
-            yield raw.decode("cp1252")
+def _shown(column: Column, value: int | None) -> str:
+    if value is None:
+        return "(left out)"
+    return column.text(value) if isinstance(column, NumericColumn) else column.keys[value]
 
 
-def _add_person(people: dict[str, int], row: Row, place: int, table: Table) -> None:
-    person, column = comparable(row.cells[place]), table.header[place]
-    if whole := _WITH_ZERO.fullmatch(person):  # Joined files may spell one person as 17 and as 17.0.
-        person = whole[1]
-    if not person:
-        problem = f"{column} is empty. Name the person, or delete the row"
-    elif person == comparable(column):
-        problem = "the header is repeated. Delete this row"
-    elif person.rstrip(":") in _SUMMARIES:
-        problem = f"{column} is {row.cells[place]!r}, which looks like a summary of other rows. Delete this row"
-    elif (first := people.setdefault(person, row.line)) != row.line:
-        problem = f"{column} {row.cells[place][:SHOWN]!r} is also in line {first}. Give each person only one row"
-    else:
-        return
-    raise BadInput(f"{table.name}, line {row.line}: {problem}")
+def _column_warnings(counts: dict[str, CellCounts], rows: int) -> Iterable[str]:
+    for name, each in counts.items():
+        if each.in_no_category:
+            yield f"column {name!r} has unknown categories in {each.in_no_category:,} of its cells"
+        if each.out_of_bounds:
+            yield (
+                f"column {name!r} is out of bounds in {each.out_of_bounds:,} of its {rows:,} cells, which count as the "
+                "nearest bound. Check the column's unit, and set `missing` if a number stands for a missing value"
+            )
+        if each.missing + each.in_no_category == rows:
+            yield f"column {name!r} has no values"
 
 
-def _check_quotes(row: Row, table: Table) -> None:
-    """Refuse a cell that contains other rows, because two stray quotation marks would hide all people between them."""
-    separators = len(table.header) - 1
-    for cell in row.cells:
-        if "\n" in cell and separators:
-            lines = cell.split("\n")
-            first, *whole, last = (line.count(table.separator) for line in lines)
-            if set(whole) == {separators} and first + last == separators:
-                raise BadInput(
-                    f"{table.name}, line {row.line - len(lines) + 1}: a quoted cell seems to contain the rows up to "
-                    f"line {row.line}. Remove the stray quotation marks, or the line breaks in the cell"
-                )
-
-
-def _reader(column: NumericColumn | CategoryColumn, mark: str) -> CellReader:
+def _reader(column: Column, terms: Terms) -> Callable[[str], Cell]:
+    """Return the function that reads a cell of this column. The function raises `ValueError`."""
+    given = frozenset(terms.csv_format.missing or ())
     if isinstance(column, NumericColumn):
-        return lru_cache(1 << 14)(partial(_numeric_cell, column, mark))
-    known = {
-        folded(category): (index, category) for index, category in enumerate(sorted(column.categories, key=folded))
-    }
+        numbers = frozenset(Decimal(each) for each in given if NUMBER.fullmatch(each))  # -99 is also -99.0
+        return lru_cache(1 << 14)(partial(_numeric_cell, column, terms.decimal, NOTHING | given, numbers))
+    return lru_cache(1 << 14)(partial(_category_cell, _categories(column), terms.decimal, NOTHING | given))
 
-    def read(text: str) -> tuple[int | None, str]:
-        key = folded(text)
-        if key not in known and (whole := _WITH_ZERO.fullmatch(key)):
+
+def _categories(column: CategoryColumn) -> dict[str, Cell]:
+    return {folded(each): Cell(index, each) for index, each in enumerate(sorted(column.categories, key=folded))}
+
+
+def _category_cell(known: dict[str, Cell], mark: str, markers: Collection[str], text: str) -> Cell:
+    key = folded(text)
+    if key not in known and key not in markers and not key.isdecimal():
+        # A numbered category may be saved with decimals or with thousands separators.
+        readings = _readings(key, mark)
+        found = sorted(known.keys() & {str(int(number)) for number in readings if number == int(number)})
+        if len(found) > 1:
+            raise ValueError(f"which may be {found[0]} or {found[1]}. {_SET_DECIMAL}")
+        if found:
+            key = found[0]
+        elif (whole := _WITH_ZERO.fullmatch(key)) and (not readings or Decimal(whole[1]) in readings):
             key = whole[1]
-        return known.get(key) or (None, "" if key in NOTHING else text)
-
-    return read
+    return known.get(key) or (_MISSING if key in markers else Cell(None, text))
 
 
-def _numeric_cell(column: NumericColumn, mark: str, text: str) -> tuple[int | None, str]:
-    cell = cleaned(text).translate(_TYPOGRAPHIC)
-    if cell.casefold() in NOTHING:
-        return None, ""
-    readings = {number for each in mark or ".," if (number := _number(cell, each)) is not None}
+def _numeric_cell(
+    column: NumericColumn, mark: str, markers: Collection[str], numbers: Collection[Decimal], text: str
+) -> Cell:
+    if folded(text.translate(_TYPOGRAPHIC)) in markers:
+        return _MISSING
+    readings = _readings(cleaned(text), mark)
     if not readings:
         kind = f"a number with the decimal mark {mark!r}" if mark else "a number"
-        raise ValueError(f"which is not {kind}. Correct the cell, or leave it empty")
+        raise ValueError(f"which is not {kind}. Correct the cell, leave it empty, or list it in `missing`")
     if len(readings) > 1:
-        raise ValueError(
-            f'which may be {min(readings)} or {max(readings)}. Add decimal = "." or decimal = "," to the terms'
-        )
+        raise ValueError(f"which may be {min(readings)} or {max(readings)}. {_SET_DECIMAL}")
     (number,) = readings
+    if number in numbers:
+        return _MISSING
     steps = column.steps(number)
     if steps.denominator > 1 and not column.rounds:
         raise ValueError("which has decimals. Name the column's step in the terms, such as step = 0.1")
+    rounded = floor(steps + Fraction(1, 2))  # Rounding halves to even steps would make the even bins fuller.
+    value = max(column.low, min(column.high, rounded))
     whole, point, fraction = f"{number:f}".partition(".")
-    return max(column.low, min(column.high, round(steps))), whole + (point + fraction).rstrip("0").rstrip(".")
+    return Cell(value, whole + (point + fraction).rstrip("0").rstrip("."), value != rounded)
+
+
+def _readings(cell: str, mark: str) -> set[Decimal]:
+    """Return the numbers that a cell can mean. Without a decimal mark, there may be two."""
+    cell = cell.translate(_TYPOGRAPHIC)
+    return {number for each in mark or ".," if (number := _number(cell, each)) is not None}
 
 
 def _number(cell: str, mark: str) -> Decimal | None:

@@ -16,7 +16,8 @@ from typing import ClassVar, NamedTuple
 
 from .._validation import listed, shown, text
 from ..errors import ConfigurationError, meant
-from ._terms import MAX_BINS, CategoryColumn, Column, NumericColumn, exact, folded, plain_number
+from ._csv_file import folded
+from ._terms import MAX_BINS, CategoryColumn, Column, NumericColumn, exact, plain_number
 
 MAX_CONDITIONS = 32
 _OPERATORS: Mapping[str, Callable[[int, int | Fraction], bool]] = {
@@ -28,7 +29,7 @@ _OPERATORS: Mapping[str, Callable[[int, int | Fraction], bool]] = {
     ">=": operator.ge,
 }
 _CONDITION = re.compile(r"([^<>=!]+)(<=|>=|!=|==|=|<|>)(.+)")
-NUMBER = re.compile(r"[+-]?(?=\.?\d)\d{0,19}(?:\.\d{0,20})?(?:[eE][+-]?\d{1,2})?", re.ASCII)
+NUMBER = re.compile(r"[+-]?(?=\.?\d)\d{0,19}(?:\.\d{0,400})?(?:[eE][+-]?\d{1,3})?", re.ASCII)
 
 Cells = Mapping[str, Sequence[int | None]]
 """The cells of each column by its folded name, as steps or indexes of categories. None is an empty cell."""
@@ -36,11 +37,11 @@ Cells = Mapping[str, Sequence[int | None]]
 
 @dataclass(frozen=True)
 class Count:
-    """The number of people.
+    """The number of rows, which is the number of people unless the terms set `rows_per_person`.
 
     Attributes:
-        where: Conditions that select the people to count. Each condition compares a column with a value, such as
-            ``"stage >= 2"`` or ``"sex = f"``. A person is counted only if all conditions hold.
+        where: Conditions that select the rows to count. Each condition compares a column with a value, such as
+            ``"stage >= 2"`` or ``"sex = f"``. A row is counted only if all conditions hold.
     """
 
     kind: ClassVar[str] = "count"
@@ -53,7 +54,7 @@ class Sum:
 
     Attributes:
         column: The name of the column.
-        where: Conditions that select the people to include, as for `Count`.
+        where: Conditions that select the rows to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "sum"
@@ -64,11 +65,11 @@ class Sum:
 
 @dataclass(frozen=True)
 class Mean:
-    """The mean of a numeric column, over the people of all owners.
+    """The mean of a numeric column, over the rows of all owners.
 
     Attributes:
         column: The name of the column.
-        where: Conditions that select the people to include, as for `Count`.
+        where: Conditions that select the rows to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "mean"
@@ -79,13 +80,13 @@ class Mean:
 
 @dataclass(frozen=True)
 class Histogram:
-    """The number of people in each category, or in each bin of a numeric column.
+    """The number of rows in each category, or in each bin of a numeric column.
 
     Attributes:
         column: The name of the column.
         step: The width of the bins, which start at the column's lower bound in the `Terms`. The last bin includes the
             upper bound. By default, each possible value has its own bin.
-        where: Conditions that select the people to include, as for `Count`.
+        where: Conditions that select the rows to include, as for `Count`.
     """
 
     kind: ClassVar[str] = "histogram"
@@ -141,7 +142,8 @@ class TableQuery:
         ConfigurationError: The question does not fit the terms.
     """
 
-    def __init__(self, question: WrittenQuestion, columns: Mapping[str, Column]) -> None:
+    def __init__(self, question: WrittenQuestion, columns: Mapping[str, Column], rows_per_person: int = 1) -> None:
+        self.rows_per_person = rows_per_person
         self.kind = question.kind
         if self.kind not in (Count.kind, Sum.kind, Mean.kind, Histogram.kind):
             raise ConfigurationError(f"{shown(self.kind)} is not a question. Use count, sum, mean or histogram")
@@ -169,10 +171,11 @@ class TableQuery:
     @property
     def sizes(self) -> list[tuple[int, int]]:
         """For each vector of `measure`, its length and the most that one person can change it (its L1 sensitivity)."""
+        rows = self.rows_per_person
         if self._starts or not isinstance(self.column, NumericColumn):
-            return [(len(self._starts) or 1, 1)]
+            return [(len(self._starts) or 1, rows)]
         low, high = self.column.low, self.column.high
-        return [(1, max(-low, high))] if self.kind == Sum.kind else [(1, high - low), (1, 1)]
+        return [(1, rows * max(-low, high))] if self.kind == Sum.kind else [(1, rows * (high - low)), (1, rows)]
 
     def measure(self, cells: Cells, rows: int) -> list[list[int]]:
         """Return the exact numbers, which must never leave the owner."""

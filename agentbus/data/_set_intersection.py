@@ -21,8 +21,9 @@ from typing import Any
 from .._validation import listed, shown, text
 from ..agents._request_and_gather import Speaker
 from ..errors import BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
+from ._ask import check_unique
 from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
-from ._private_table import comparable
+from ._private_table import comparable, decimals_warning
 
 POINT = 32
 MAX_ENTRIES = 1_000_000
@@ -130,14 +131,18 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     Raises:
         Refused: The owner does not allow this asker.
         BudgetExceeded: The asker would test more entries than the owner allows. The message says how many are left.
-        ConfigurationError: An argument is invalid, or the extra ``security`` is not installed.
+        ConfigurationError: An argument is invalid, two owners have this name, or the extra ``security`` is not
+        installed.
     """
     given = None if isinstance(entries, str | bytes) else listed(entries)
     if given is None:
         raise ConfigurationError(f"entries={shown(entries)} is invalid. Pass a list of strings")
     ours = await asyncio.to_thread(distinct, (text("entry", entry) for entry in given))
     blinder = Blinder(asyncio.to_thread)
-    offer = await node.request(DescribeData(), DataOffer, to=text("to", to), timeout_s=timeout_s)
+    for warning in decimals_warning(ours):
+        node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
+    began_s = asyncio.get_running_loop().time()
+    offer = await node.request(DescribeData(entries=len(ours)), DataOffer, to=text("to", to), timeout_s=timeout_s)
     if offer.kind != "list":
         raise Refused(f"{to} has a {offer.kind}, not a list. agentbus data ls shows the owners")
     if not offer.budget:
@@ -145,6 +150,7 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     check_allowance(len(ours), offer.left, to)
     if not ours:
         return set()
+    await check_unique(node, [to], began_s)
     request = AskOverlap(points=b"".join(await blinder.entries(list(ours))))
     reply = await node.request(request, OverlapPoints, to=to, timeout_s=timeout_s)
     if len(reply.asked) != len(ours) * POINT:

@@ -5,15 +5,19 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import time
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, ClassVar
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._validation import count, shown
-from ..agents._agent import Agent, kept
+from ..agents._agent import kept
 from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, ConfigurationError, Refused
+from ._ask import combined
+from ._budget_owner import BudgetOwner
 from ._codec import (
     AnswerReply,
     AnswerRequest,
@@ -28,29 +32,25 @@ from ._codec import (
     read_columns,
     write_columns,
 )
+from ._csv_file import folded
 from ._noise import opendp, with_noise
-from ._owner_folder import OwnerFolder
+from ._owner_folder import Record, iso_time
 from ._private_table import read_table
 from ._questions import TableQuery, WrittenQuestion
-from ._terms import Terms, check_asker, epsilon_text, folded
+from ._terms import Terms, epsilon_text
 
 if TYPE_CHECKING:  # This module needs two more extras.
     from ._approved_programs import ApprovedPrograms
 
 
-def warn_of_unverified_askers(ctx: Context) -> None:
-    """Log a warning if the node cannot verify the names of senders."""
-    if ctx._port().bus.guard is None:  # pyright: ignore[reportPrivateUsage]
-        ctx.log.warning("this node has no identity, so anybody can use the name of an asker")
-
-
-class TableOwner(Agent):
+class TableOwner(BudgetOwner):
     """Answers questions about a private table with differential privacy, and runs approved programs on the table.
 
-    The agent is named after its node. The constructor reads and checks the table.
+    The agent is named after its node. The constructor reads and checks the table. If the broker has storage, the
+    agent holds a lease on its name, and a second owner of that name does not start.
 
     Args:
-        table: The path of a CSV file with one row for each person.
+        table: The path of a CSV file with one row for each person, or as many as `Terms.rows_per_person` allows.
         terms: The owner's rules, which define the permitted questions, who may ask them, and the privacy budget.
         folder: The folder in which the agent records each answer. These records show how much of the privacy budget has
             been spent. Only one owner agent can use the folder at a time.
@@ -65,7 +65,6 @@ class TableOwner(Agent):
     """
 
     description: ClassVar[str] = "Answers questions about a private table."
-    named_after_node: ClassVar[bool] = True
     work_limit: ClassVar[int] = 3  # a question, a program and the record of an approval
     __agentbus_singleton__: ClassVar[str] = "each copy would spend the privacy budget separately"
     __agentbus_no_failover__ = "the privacy budget is stored in a local folder, so a standby would spend it again"
@@ -84,14 +83,15 @@ class TableOwner(Agent):
             raise ConfigurationError(f'terms={shown(terms)} is invalid. Pass Terms.load("terms.toml")')
         if min(count("fuel", fuel), count("memory", memory)) < 1:
             raise ConfigurationError(f"fuel={fuel} or memory={memory} is too small. Use whole numbers above 0")
+        super().__init__(terms.askers, folder, new)
         self._terms = terms
         # A restart must not read the table again, because its errors quote cells and would reach the realm's history.
-        self._folder = kept(self, "folder", lambda: OwnerFolder(folder, new=new))
+        self._read_at = kept(self, "read_at", lambda: iso_time(time.time()))
         self._table = kept(self, "table", lambda: read_table(table, terms))
         opendp()
         self._fingerprint = _fingerprint(terms)
         self._spent = 0
-        self._answers: dict[tuple[str, int, str], list[int]] = {}
+        self._answers: dict[tuple[str, int, str], Record] = {}
         self._programs: ApprovedPrograms | None = None
         if terms.approvers:
             from . import _approved_programs
@@ -102,20 +102,17 @@ class TableOwner(Agent):
 
     @lifespan
     async def use_folder(self, ctx: Context) -> AsyncIterator[None]:
-        """Lock the folder, and load the spent budget and the stored answers."""
-        with self._folder.opened() as all_records:
+        """Take the name and the folder, and load the spent budget and the stored answers."""
+        async with self._serving(self._table.summary, ctx) as all_records:
             records = [record for record in all_records if record["kind"] == "statistic"]
             self._spent = sum(record["millionths"] for record in records)
-            self._answers = {(each["question"], each["millionths"], each["terms"]): each["answer"] for each in records}
-            for warning in self._table.warnings:
-                ctx.log.warning(warning)
-            if self._terms.askers:
-                warn_of_unverified_askers(ctx)
+            self._answers = {(each["question"], each["millionths"], each["terms"]): each for each in records}
             yield
 
     @rpc(DescribeData, DataOffer)
     async def offer(self, request: DescribeData, ctx: Context) -> DataOffer:
         """Return the columns with their bounds and categories, and the budget that is left."""
+        await self._lease.check(ctx)
         terms = self._terms
         return DataOffer(
             kind="table",
@@ -124,34 +121,28 @@ class TableOwner(Agent):
             left=self._left(),
             edition=terms.edition,
             programs=self._programs is not None,
+            rows_per_person=terms.rows_per_person,
         )
 
     @rpc(AskStatistic, NoisyNumbers)
     async def statistic(self, request: AskStatistic, ctx: Context) -> NoisyNumbers:
         """Answer a question with noise, and charge its epsilon to the budget."""
-        columns = self._terms.columns
-        check_asker(self._terms.askers, ctx.sender, ctx.me)
-        for name, column in read_columns(request.columns).items():
-            if name not in columns or columns[name].domain != column.domain:
-                raise Refused(f"the terms of {ctx.me} for {column.name!r} have changed. Ask again")
-        if not request.millionths:
-            raise Refused("epsilon is 0. Use at least one millionth")
-        try:
-            query = TableQuery(
-                WrittenQuestion(request.kind, request.column, request.step, tuple(request.where)), columns
-            )
-        except ConfigurationError as error:
-            raise Refused(str(error)) from None
-        numbers = await ctx.work(self._answer, query, request.millionths, ctx.sender, ctx.me, ctx.clock())
-        return NoisyNumbers(numbers=numbers)
+        async with self._admitted(ctx):
+            query = self._query(request, ctx.me)
+            record = await ctx.work(self._answer, query, request.millionths, ctx.sender, ctx.me, ctx.clock())
+        # An earlier release has recorded only the time of the answer, before which it had read the table.
+        read_at = datetime.fromisoformat(record.get("read_at") or record["time"])
+        return NoisyNumbers(numbers=record["answer"], read_at_s=int(read_at.timestamp()))
 
     @rpc(RunAtData, ProgramOutput, concurrency=AT_ONCE)
     async def run_program(self, request: RunAtData, ctx: Context) -> ProgramOutput:
         """Run a WASI module on the table. A person must approve the program, and then its result."""
-        check_asker(self._terms.askers, ctx.sender, ctx.me)
-        if self._programs is None:
-            raise Refused(f"{ctx.me} runs no programs, because its terms name no approvers. Ask for a statistic")
-        return await self._programs.run(request.program, ctx)
+        async with self._admitted(ctx):
+            if self._programs is None:
+                raise Refused(f"{ctx.me} runs no programs, because its terms name no approvers. Ask for a statistic")
+        output = await self._programs.run(request.program, ctx)
+        await self._lease.check(ctx)  # The approvals may have taken a day.
+        return output
 
     @rpc(WaitingRequest, WaitingReply, unsigned="allow")  # `agentbus approve` sends plain protobuf.
     async def waiting_approvals(self, request: WaitingRequest, ctx: Context) -> WaitingReply:
@@ -168,28 +159,53 @@ class TableOwner(Agent):
     def _left(self) -> int:
         return max(0, self._terms.budget - self._spent)
 
-    def _answer(self, query: TableQuery, millionths: int, asker: str, owner: str, now_s: float) -> list[int]:
+    def _query(self, request: AskStatistic, owner: str) -> TableQuery:
+        """Check a question against the terms. Raises `Refused`."""
+        columns, rows = self._terms.columns, self._terms.rows_per_person
+        for name, column in read_columns(request.columns).items():
+            if name not in columns or columns[name].domain != column.domain:
+                raise Refused(f"the terms of {owner} for {column.name!r} have changed. Ask again")
+        if (request.rows_per_person or 1) != rows:
+            raise Refused(
+                f"{owner} has rows_per_person = {rows}, but the question assumes {request.rows_per_person or 1}, so "
+                "its margin would be wrong. Upgrade agentbus at the asker, and ask again"
+            )
+        if not request.millionths:
+            raise Refused("epsilon is 0. Use at least one millionth")
+        try:
+            question = WrittenQuestion(request.kind, request.column, request.step, tuple(request.where))
+            return TableQuery(question, columns, rows)
+        except ConfigurationError as error:
+            raise Refused(str(error)) from None
+
+    def _answer(self, query: TableQuery, millionths: int, asker: str, owner: str, now_s: float) -> Record:
         """Check, compute, record and charge in one thread, so that a cancellation cannot separate these steps."""
         key = (str(query), millionths, self._fingerprint)
+        about = dict(zip(("question", "millionths", "terms"), key, strict=True))
         with self._folder.lock:
-            if key not in self._answers:
-                if millionths > self._left():
-                    raise BudgetExceeded(
-                        f"the question needs an epsilon of {epsilon_text(millionths)}, but {owner} has "
-                        f"{epsilon_text(self._left())} left. Use a smaller epsilon, or repeat an earlier question"
-                    )
-                answer = with_noise(query.measure(self._table.cells, self._table.rows), query.sizes, millionths)
-                self._folder.append(
-                    "statistic", asker, now_s, question=key[0], millionths=millionths, terms=key[2], answer=answer
+            if key in self._answers:
+                self._counts.add("repeat", asker, now_s, about)
+                return self._answers[key]
+            if millionths > self._left():
+                raise BudgetExceeded(
+                    f"the question needs an epsilon of {epsilon_text(millionths)}, but {owner} has "
+                    f"{epsilon_text(self._left())} left. Use a smaller epsilon, or repeat an earlier question"
                 )
-                self._spent += millionths
-                self._answers[key] = answer
-            return self._answers[key]
+            answer = with_noise(query.measure(self._table.cells, self._table.summary.rows), query.sizes, millionths)
+            values, margin = combined(query, millionths, [answer])
+            record: Record = {**about, "answer": answer, "values": values, "margin": margin, "read_at": self._read_at}
+            self._folder.append("statistic", asker, now_s, **record)
+            self._spent += millionths
+            self._answers[key] = record
+            return record
 
 
 def _fingerprint(terms: Terms) -> str:
     """Hash the terms that decide an answer. A larger budget or another asker does not make a retry cost again."""
     domains = sorted((name, column.domain) for name, column in terms.columns.items())
-    return hashlib.sha256(
-        json.dumps([terms.edition, folded(terms.person), terms.decimal, domains]).encode()
-    ).hexdigest()
+    parts: list[Any] = [terms.edition, folded(terms.person), terms.decimal, domains]
+    # A setting at its default is left out, so that answers which were stored before the setting existed stay free.
+    parts += terms.csv_format.given.items()
+    if terms.rows_per_person != 1:
+        parts.append(("rows_per_person", terms.rows_per_person))
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()

@@ -20,17 +20,17 @@ from .._subjects import check_name
 from .._validation import listed, real, shown, whole
 from ..errors import ConfigurationError, Refused, meant
 from ..tables import cleaned, marked_encoding
+from ._csv_file import FORMAT_SETTINGS, CsvFormat, folded
 
 MILLION = 10**6
 MAX_STEPS = 10**12
 """The most steps between 0 and a bound. Sums and their noise must fit into 64 bits."""
 MAX_BINS = 10_000
-_SETTINGS = ("person", "epsilon", "columns", "askers", "approvers", "decimal", "edition")
-
-
-def folded(name: str) -> str:
-    """Return the form in which names of columns and categories are compared."""
-    return " ".join(cleaned(name).casefold().split())
+MAX_ROWS_PER_PERSON = 100_000
+_SETTINGS = (
+    *("person", "epsilon", "columns", "askers", "approvers", "decimal", "edition", "rows_per_person"),
+    *FORMAT_SETTINGS,
+)
 
 
 def millionths(epsilon: object) -> int:
@@ -129,7 +129,7 @@ class Terms:
     """The conditions under which a `TableOwner` answers. `load` reads the same settings from a TOML file.
 
     Args:
-        person: The column that identifies a person. Each person has one row.
+        person: The column that identifies a person.
         epsilon: The total privacy budget. Everyone who asks questions shares this budget, and it is never renewed.
         columns: The columns that questions may use. Each key is a column's name. Its value is either a list of
             categories, or numeric bounds such as ``{"from": 0, "to": 100}``. For a column with decimals, also give the
@@ -142,6 +142,17 @@ class Terms:
             refused.
         edition: A version number for the answers. A repeated question normally gets its stored answer. If you increase
             this number, earlier questions get fresh answers, and are charged to the privacy budget again.
+        rows_per_person: The most rows that one person may have, such as visits or claims. The noise is multiplied by
+            this number. A table in which a person has more rows is refused.
+        encoding: The file's encoding, such as ``"cp1250"``. By default, UTF-8 and UTF-16 are detected. Any other file
+            is read as Windows-1252, with a warning.
+        header: The number of the line on which the header starts, counted from 1. By default, the header is the first
+            of the first 50 lines that names all required columns.
+        missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Words such as ``NULL``,
+            ``NA`` and ``#N/A`` are always missing in a column of `columns`, unless they are among its categories. For
+            `person`, this list replaces those words.
+        one_row_per_line: Whether each line below the header is one row, so that no row can change how other rows are
+            read. A cell with a line break is then refused. By default, such a cell causes a warning.
 
     Raises:
         ConfigurationError: A setting is invalid.
@@ -157,6 +168,11 @@ class Terms:
         approvers: Iterable[str] | None = None,
         decimal: str = "",
         edition: int = 1,
+        rows_per_person: int = 1,
+        encoding: str | None = None,
+        header: int | None = None,
+        missing: Iterable[str] | None = None,
+        one_row_per_line: bool = False,
     ) -> None:
         if not isinstance(person, str) or not folded(person):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise ConfigurationError(f'person={shown(person)} is invalid. Name a column, as in person = "id"')
@@ -166,6 +182,14 @@ class Terms:
         if number is None or not 0 <= number < 1 << 63:
             raise ConfigurationError(f"edition={shown(edition)} is invalid. Use a whole number such as 2")
         self.person, self.decimal, self.edition = cleaned(person), decimal, number
+        rows = None if isinstance(rows_per_person, bool) else whole(rows_per_person)
+        if rows is None or not 0 < rows <= MAX_ROWS_PER_PERSON:
+            raise ConfigurationError(
+                f"rows_per_person={shown(rows_per_person)} is invalid. Use a whole number from 1 to "
+                f"{MAX_ROWS_PER_PERSON:,}"
+            )
+        self.rows_per_person = rows
+        self.csv_format = CsvFormat.of(encoding, header, missing, one_row_per_line)
         self.budget = millionths(epsilon)
         self.epsilon = self.budget / MILLION
         self.columns = _columns(columns)
@@ -244,7 +268,20 @@ def column_of(name: str, domain: object) -> Column:
     return column
 
 
+def _dotted_name(name: str, domain: object) -> str:
+    """Return the name that was written, if TOML has split it at its dots."""
+    if isinstance(domain, Mapping):
+        for key, inner in cast("Mapping[str, object]", domain).items():
+            if key not in ("from", "to", "step") and isinstance(inner, Mapping | list):
+                return _dotted_name(f"{name}.{key}", cast("object", inner))
+    return name
+
+
 def _numeric(name: str, bounds: Mapping[str, Any]) -> NumericColumn:
+    if (dotted := _dotted_name(name, bounds)) != name:
+        raise ConfigurationError(
+            f'TOML reads the dots of the column name {dotted} as nested tables. Put it in quotes: "{dotted}" = ...'
+        )
     _check_keys(bounds, ("from", "to", "step"), ("from", "to"), f"column {name!r}")
     start, end, step = (exact(f"{name}.{key}", bounds.get(key, 1)) for key in ("from", "to", "step"))
     if step <= 0 or start >= end:

@@ -1,31 +1,33 @@
 """Reads the alleles of a cohort from a VCF file, and gives each allele one spelling.
 
-Reference: The Variant Call Format Specification, version 4.3.
+Reference: The Variant Call Format Specification, version 4.3, and the SAM specification, section 4.1.2.
 """
 
 from __future__ import annotations
 
 import gzip
+import io
 import os
 import re
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
 from ..tables import BadInput
+from ._assemblies import assembly_key, chromosome_key, known_chromosomes
 
 BASES = re.compile(r"[ACGTN]+", re.IGNORECASE | re.ASCII)
-ACCESSION = re.compile(r"(refseq:)?NC_0000[0-2]\d(\.\d+)?", re.IGNORECASE)
-"""The RefSeq name of a human chromosome. It would silently differ from the usual names, so it is refused."""
 FIXED_COLUMNS = 9
-_ASSEMBLIES = {"hg19": "grch37", "b37": "grch37", "hg38": "grch38"}
 _FIRST_LENGTHS = {"249250621": "GRCh37", "248956422": "GRCh38"}
 """The length of chromosome 1 in each human assembly."""
-_FIRST_CONTIG = re.compile(r"##contig=<ID=(?:chr)?1,(?:.*,)?length=(\d+)")
-_NUMBERED = {"23": "X", "24": "Y", "25": "X", "26": "MT"}
-"""The numbers that PLINK writes for human chromosomes. 25 is the pseudoautosomal part of X."""
+_CONTIG = re.compile(r"##contig=<(?:.*,\s*)?ID=([^,>]+)")
+_LENGTH = re.compile(r"[<,]\s*length=(\d+)")
+_BGZF_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000000")
+"""The empty block that ends each complete file of bgzip."""
+_chromosome_key = lru_cache(1024)(chromosome_key)
 
 
 class Allele(NamedTuple):
@@ -36,18 +38,20 @@ class Allele(NamedTuple):
     reference: str
     alternate: str
 
-    def normalized(self, assembly: str = "") -> Allele:
-        """Remove ``chr``, letter case, and the shared bases that other alleles of a VCF line have made necessary."""
-        name = self.chromosome.upper().removeprefix("CHR")
-        if name in _NUMBERED and assembly_key(assembly) in _ASSEMBLIES.values():
-            name = _NUMBERED[name]
+    @property
+    def has_wildcard(self) -> bool:
+        """Whether a base is N."""
+        return "N" in (self.reference + self.alternate).upper()
+
+    def trimmed(self) -> Allele:
+        """Remove letter case, and the shared bases that other alleles of a VCF line have made necessary."""
         start, reference, alternate = self.start, self.reference.upper(), self.alternate.upper()
         if spare := min(len(reference), len(alternate)) - 1:
             tail = min(spare, _shared(reference[::-1], alternate[::-1]))
             head = min(spare - tail, _shared(reference, alternate))
             start += head
             reference, alternate = reference[head : len(reference) - tail], alternate[head : len(alternate) - tail]
-        return Allele("MT" if name == "M" else name, start, reference, alternate)
+        return Allele(self.chromosome, start, reference, alternate)
 
 
 def _shared(first: str, second: str) -> int:
@@ -56,59 +60,89 @@ def _shared(first: str, second: str) -> int:
     return next((index for index in range(length) if first[index] != second[index]), length)
 
 
-def assembly_key(name: str) -> str:
-    """Return one spelling for the names of an assembly. A patch release such as ``GRCh37.p13`` moves no position."""
-    key = re.sub(r"\.p\d+$", "", name.strip().lower())
-    return _ASSEMBLIES.get(key, key)
+@dataclass(slots=True)
+class VcfContent:
+    """What one file contributes to a cohort.
+
+    Attributes:
+        samples: The names of the samples.
+        contigs: The chromosomes of the ``##contig`` lines.
+        chromosomes: The chromosomes of the other lines.
+        common: The trimmed alleles that have enough carriers.
+        rare: The other alleles, with the indexes of their carriers. Another line or file may add carriers.
+    """
+
+    samples: list[str] = field(default_factory=list[str])
+    contigs: set[str] = field(default_factory=set[str])
+    chromosomes: set[str] = field(default_factory=set[str])
+    common: set[Allele] = field(default_factory=set[Allele])
+    rare: dict[Allele, tuple[int, ...]] = field(default_factory=dict[Allele, tuple[int, ...]])
 
 
-def read_alleles(path: str | os.PathLike[str], least: int, assembly: str = "") -> set[Allele]:
-    """Return the normalized alleles that at least `least` samples carry. Raises `BadInput`."""
-    common: set[Allele] = set()
-    rare: dict[Allele, tuple[int, ...]] = {}  # A later line may add carriers, or name the same carriers again.
+def read_vcf(path: str | os.PathLike[str], least: int, assembly: str = "") -> VcfContent:
+    """Read a file, and sort its alleles by whether at least `least` samples carry them. Raises `BadInput`."""
+    content = VcfContent()
     try:
         with open(path, "rb") as file:
+            _check_end(file, os.fspath(path))
             stream = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == b"\x1f\x8b" else file
-            for allele, carriers in _carriers(stream, os.fspath(path), assembly):
-                if allele not in common:
-                    carriers.update(rare.pop(allele, ()))
+            for allele, carriers in _carriers(stream, os.fspath(path), assembly, content):
+                if allele not in content.common:
+                    carriers.update(content.rare.pop(allele, ()))
                     if len(carriers) >= least:
-                        common.add(allele)
+                        content.common.add(allele)
                     else:
-                        rare[allele] = tuple(carriers)
+                        content.rare[allele] = tuple(carriers)
     except (EOFError, zlib.error, gzip.BadGzipFile):
         raise BadInput(f"{path} is cut off or damaged. Copy or compress the file again") from None
     except OSError as error:
         raise BadInput(f"{path} cannot be read: {error.strerror}. Check the path") from None
-    return common
+    return content
 
 
-def _carriers(lines: Iterable[bytes], path: str, assembly: str) -> Iterator[tuple[Allele, set[int]]]:
+def _check_end(file: io.BufferedReader, path: str) -> None:
+    """Refuse a file of bgzip that lacks its later blocks. Its blocks end with whole lines, so gzip notices nothing."""
+    start = file.peek(16)[:16]
+    if start[:4] == _BGZF_END[:4] and start[12:14] == b"BC" and file.seekable():
+        file.seek(max(0, file.seek(0, os.SEEK_END) - len(_BGZF_END)))
+        if file.read() != _BGZF_END:
+            raise BadInput(f"{path} is cut off: it lacks the end-of-file block of bgzip. Copy or write the file again")
+        file.seek(0)
+
+
+def _carriers(
+    lines: Iterable[bytes], path: str, assembly: str, content: VcfContent
+) -> Iterator[tuple[Allele, set[int]]]:
+    """Yield the alleles with their carriers, and add the names of samples and chromosomes to `content`."""
     width = 0
     for number, line in enumerate(lines, 1):
         text = line.decode(errors="replace").removeprefix("\ufeff").rstrip()
-        if not text or text.startswith("##"):
-            _check_assembly(text, path, assembly)
-            continue
         cells = text.split("\t")
-        if not width:
-            width = _header_width(cells, path)
+        if text and not width and not text.startswith("##"):
+            width, content.samples = _header_width(cells, path), cells[FIXED_COLUMNS:]
             continue
+        contig = _CONTIG.match(text)
         try:
-            if len(cells) != width:
-                raise ValueError(f"it has {len(cells)} columns, but the header has {width}")
-            yield from _line_carriers(cells, assembly)
+            if contig:
+                content.contigs.add(name := chromosome_key(contig[1].strip(), assembly))
+                _check_assembly(name, text, assembly)
+            elif text and not text.startswith("##"):
+                if len(cells) != width:
+                    raise ValueError(f"it has {len(cells)} columns, but the header has {width}")
+                content.chromosomes.add(name := _chromosome_key(cells[0], assembly))
+                yield from _line_carriers(cells, name)
         except ValueError as error:
-            raise BadInput(f"{path}, line {number}: {error}. Correct the line, or export the file again") from None
+            remedy = "Give the file's assembly" if contig else "Correct the line, or export the file again"
+            raise BadInput(f"{path}, line {number}: {error}. {remedy}") from None
     if not width:
         _header_width([""], path)
 
 
-def _check_assembly(line: str, path: str, assembly: str) -> None:
-    """Refuse a header line that belongs to the other human assembly, because all positions would be wrong."""
-    found = _FIRST_LENGTHS.get(contig[1]) if (contig := _FIRST_CONTIG.match(line)) else None
-    if found and assembly_key(assembly) in set(_ASSEMBLIES.values()) - {assembly_key(found)}:
-        raise BadInput(f"{path} has the chromosomes of {found}, not of {assembly}. Give {found} as the assembly")
+def _check_assembly(chromosome: str, line: str, assembly: str) -> None:
+    """Refuse a ``##contig`` line of the other human assembly, because all positions would be wrong."""
+    found = _FIRST_LENGTHS.get(length[1]) if chromosome == "1" and (length := _LENGTH.search(line)) else None
+    if found and known_chromosomes(assembly) and assembly_key(assembly) != assembly_key(found):
+        raise ValueError(f"the file has the chromosomes of {found}, not of {assembly}")
 
 
 def _header_width(cells: list[str], path: str) -> int:
@@ -125,11 +159,9 @@ def _header_width(cells: list[str], path: str) -> int:
     return len(cells)
 
 
-def _line_carriers(cells: list[str], assembly: str) -> Iterator[tuple[Allele, set[int]]]:
+def _line_carriers(cells: list[str], chromosome: str) -> Iterator[tuple[Allele, set[int]]]:
     """Yield each allele of a line that has carriers. Symbolic alleles, such as ``<DEL>``, are left out."""
-    chromosome, position, _, reference, alternates, *_, keys = cells[:FIXED_COLUMNS]
-    if ACCESSION.fullmatch(chromosome):
-        raise ValueError(f"the chromosome {chromosome} must have a name such as 2 or chr2")
+    _, position, _, reference, alternates, *_, keys = cells[:FIXED_COLUMNS]
     if not (position.isascii() and position.isdecimal()):
         raise ValueError("POS is not a whole number")
     if keys.partition(":")[0] != "GT":
@@ -143,7 +175,7 @@ def _line_carriers(cells: list[str], assembly: str) -> Iterator[tuple[Allele, se
         if index > len(choices):
             raise ValueError(f"a genotype names allele {index}, but ALT has only {len(choices)}")
         if BASES.fullmatch(reference) and BASES.fullmatch(choices[index - 1]):
-            yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).normalized(assembly), samples
+            yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).trimmed(), samples
 
 
 @lru_cache(1024)

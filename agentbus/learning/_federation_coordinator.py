@@ -30,7 +30,7 @@ from ._server_optimizers import ServerRule, optimize
 from ._training_state import GlobalModel, Stage, TrainingState
 from ._update_collection import PlainCollector, RoundResult, SecureCollector, UpdateCollector
 from ._update_compression import Compression
-from ._weight_layout import ModelLayout, check_finite
+from ._weight_layout import ModelLayout, check_finite, digest
 from ._weight_serialization import Array, Weights, arrays
 from .privacy._gaussian_noise import Noise
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
@@ -90,7 +90,9 @@ class Federation:
         start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. The arrays' types and
             shapes never change.
         name: the name of the training, which must equal the `federation` attribute of the learners.
-        enough: how many updates a round needs. With None, a round waits for all learners that are online.
+        enough: how many updates a round needs. At least this many learners are drawn, and a round with fewer usable
+            updates is repeated. With `noise`, it only sets how many learners must be online for a round to start. With
+            None, a round waits for all learners that are online.
         sample: the fraction of the learners that take part in a round. A new random sample is drawn for each round.
         grace_s: how many seconds a round still waits for the remaining learners after `enough` learners have answered.
         deadline_s: the longest time that a round may take, in seconds.
@@ -159,10 +161,16 @@ class Federation:
         self._unevaluated: set[str] = set()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
+        self._handed_out: bytes | None = None  # the hash of the weights when the program got access to them
 
     @property
     def weights(self) -> list[Array]:
-        """The current weights: the result of the last round, or the initial weights."""
+        """The current weights: the result of the last round, or the initial weights.
+
+        If you change these arrays in place between two rounds, all learners train from the changed weights.
+        """
+        if self._handed_out is None:
+            self._handed_out = digest(self._training.model.weights)
         return self._training.model.layout.label(self._training.model.weights)
 
     def epsilon(self, rounds: int, delta: float = 1e-5) -> float:
@@ -221,6 +229,7 @@ class Federation:
         if isinstance(count, bool) or not isinstance(count, int) or count < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
             raise ConfigurationError(f"rounds({count!r}): use a whole number from 0")
         self._plan = text = from_plan(plan)
+        self._take_changes()
         training = self._training
         stage = training.next_stage(text, count)
         post = self._post = self._post.again()
@@ -244,10 +253,15 @@ class Federation:
                             training.model = await learners.introduce(training.model)
                         while not last:
                             done = await self._round(stage, learners, checkpoints, rng)
+                            loaded = training.model
                             last = done.number >= count or (until is not None and bool(until(done)))
+                            self._take_changes()
                             await checkpoints.save(training.model, finished=last)
                             training.advance(stage, training.model, ended=last)
                             yield done
+                            self._take_changes()
+                            if training.model is not loaded:
+                                learners.load(training.model, changed=True)
                     return
 
     async def evaluate(self, **plan: Any) -> Evaluated:
@@ -264,6 +278,7 @@ class Federation:
             ConfigurationError: no learner has an `evaluate` method.
         """
         text = from_plan(plan) if plan else self._plan
+        self._take_changes()
         async with LearnerDiscovery(self._node, self.name) as roster:
             with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
                 await learners.introduce(self._training.model)
@@ -274,6 +289,13 @@ class Federation:
                 "evaluate(self, weights, plan) that returns metrics."
             )
         return found
+
+    def _take_changes(self) -> None:
+        """Replace the model by a new object, with a new hash of its frozen arrays, if the program has changed it."""
+        model = self._training.model
+        if self._handed_out is not None and (now := digest(model.weights)) != self._handed_out:
+            identity = replace(model.identity, frozen_hash=model.layout.frozen_hash(model.weights))
+            self._training.model, self._handed_out = replace(model, identity=identity), now
 
     def _new_id(self) -> int:
         """Return a random number above 0 that a simulation can repeat."""
@@ -346,6 +368,7 @@ class Federation:
             release = settings.policy.release(settings.sample, len(learners.there))
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
         training.advance(stage, self._stepped(training.model, found), ended=False)
+        self._handed_out = None  # the round has made new arrays
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
         for report in self._reports.hear(found.outcomes, learners.told, found.details):

@@ -165,6 +165,7 @@ class LearnerClient:
         self._layout = ModelLayout((), (), ())
         self._set_up = LearnRequest()
         self._have: dict[str, int] = {}
+        self._changed = False
         self._open: dict[str, asyncio.Task[LearnerAnswer]] = {}
         self._moved_s: dict[str, float] = {}
 
@@ -176,14 +177,27 @@ class LearnerClient:
         if name in self._open and self._moved_s[name] < since_s:
             self._open[name].cancel()
 
-    def load(self, weights: Weights, version: int, layout: ModelLayout | None = None, frozen_hash: bytes = b"") -> None:
+    def load(
+        self,
+        weights: Weights,
+        version: int,
+        layout: ModelLayout | None = None,
+        frozen_hash: bytes = b"",
+        *,
+        changed: bool = False,
+    ) -> None:
         """Make all further requests about these weights, which are the result of round `version`.
 
         Args:
             layout: the layout of `weights`; by default, the layout that `weights` have.
             frozen_hash: the hash of the frozen arrays.
+            changed: whether learners may hold other weights under the same version, so that each must receive these.
         """
         self.close()
+        # A round that is repeated with another layout keeps its version.
+        self._changed = changed or (self._changed and version == self._about.version)
+        if changed:
+            self._have = {}
         self._about.version = version
         layout = layout or ModelLayout.of(weights)
         if layout != self._layout or frozen_hash != self._set_up.frozen_hash:
@@ -300,6 +314,8 @@ class LearnerClient:
         bare_first = have == version or question.large or (have is None and bool(question.bare.layout_key))
         # A new learner of a fine-tuning often has the shared arrays, from its own model or from an earlier call.
         may_have = have is None and bool(question.bare.layout_key and self._layout.frozen)
+        if self._changed and have != version:
+            bare_first = may_have = False
         bare = _with_hash(question.bare, self._shared.hash) if may_have else question.bare
         reply = await request(bare if bare_first else question.full(), step)
         if reply.lacks_layout:

@@ -29,6 +29,8 @@ SAMPLES = "samples"
 """The key by which `Learner.evaluate` returns its number of examples."""
 EXTENSIONS = 3
 """How often a round gets a new deadline, because other learners can take over or because a message was lost."""
+RETRY_S = 0.1
+"""The pause before the same learners repeat a round, if `grace_s` is 0."""
 FAILURES = 2
 """A run with noise and sampling ends when every learner has failed this often since the last usable update."""
 
@@ -46,6 +48,18 @@ class Settings:
     def poisson(self) -> bool:
         """Whether each learner is drawn independently, as the amplification of privacy by sampling assumes."""
         return self.policy.noise is not None and self.policy.scheme is None and self.sample < 1
+
+    @property
+    def enough(self) -> int | None:
+        """The updates that a round needs. With noise, no number is needed, because epsilon assumes a single draw."""
+        if self.terms.enough is None or self.policy.noise is not None:
+            return None
+        return self.policy.most(self.terms.enough)
+
+    @property
+    def least(self) -> int:
+        """The fewest learners that are drawn for a round."""
+        return max(self.policy.least, self.enough or 0)
 
 
 class Participants:
@@ -84,9 +98,9 @@ class Participants:
         self.load(model)
         return model
 
-    def load(self, model: GlobalModel) -> None:
-        """Make all further requests about this model."""
-        self._asker.load(model.weights, model.number, model.layout, model.identity.frozen_hash)
+    def load(self, model: GlobalModel, *, changed: bool = False) -> None:
+        """Make all further requests about this model. With `changed`, the learners' copy of it is out of date."""
+        self._asker.load(model.weights, model.number, model.layout, model.identity.frozen_hash, changed=changed)
 
     # -- training ------------------------------------------------------------------------------------------------------
 
@@ -127,7 +141,7 @@ class Participants:
                 return found
             names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
             failed |= {name: why for name, why in found.left_out.items() if why}
-            others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.policy.least
+            others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.least
             if extensions and news and (others or self._was_lost(news)):
                 ends_s, extensions = self._loop.time() + deadline_s, extensions - 1
             ends_s = max(ends_s, roster.no_link_s + deadline_s)
@@ -136,7 +150,8 @@ class Participants:
                 longer = ": raise deadline_s if they need longer" if LATE in found.left_out.values() else ""
                 raise TooFewReplies(f"round {number} of federation {settings.name!r}: {found.why}{longer}")
             if not others:
-                await asyncio.sleep(grace_s)  # they may still compute for an earlier coordinator, or start again
+                # They may still compute for an earlier coordinator, or start again.
+                await asyncio.sleep(grace_s or RETRY_S)
 
     async def _attempt(
         self,
@@ -160,9 +175,8 @@ class Participants:
             outdated=roster.outdated,
             may_be_empty=settings.poisson,  # another draw would make each learner more likely than `sample`
         )
-        terms = settings.terms._replace(deadline_s=max(LEAST_S, ends_s - self._loop.time()))
-        if settings.policy.noise is not None:
-            terms = terms._replace(enough=None)  # otherwise one learner could make others late
+        # With noise, `enough` does not end the round either, because one learner could then make others late.
+        terms = settings.terms._replace(enough=settings.enough, deadline_s=max(LEAST_S, ends_s - self._loop.time()))
         found = await collecting.collect(self._asker, begun, terms)
         roster.note(found.outcomes)
         return found
@@ -171,13 +185,13 @@ class Participants:
         """Prefer the learners that have not failed in this round, and then those that were only late or away."""
         untried = [name for name in self.there if name not in failed]
         unbroken = [name for name in self.there if failed.get(name, LATE) in (LATE, DIED)]
-        return next((names for names in (untried, unbroken) if len(names) >= self._settings.policy.least), self.there)
+        return next((names for names in (untried, unbroken) if len(names) >= self._settings.least), self.there)
 
     def _draw(self, names: list[str], rng: random.Random) -> list[str]:
         settings = self._settings
         if settings.poisson:
             return [name for name in names if rng.random() < settings.sample]
-        size = settings.policy.most(max(settings.policy.least, round(settings.sample * len(self.there))))
+        size = settings.policy.most(max(settings.least, round(settings.sample * len(self.there))))
         return names if size >= len(names) else sorted(rng.sample(names, size))
 
     def _all_fail(self, found: RoundResult) -> bool:

@@ -147,6 +147,8 @@ class PlainCollector:
         names = sorted(heard.replies)
         if thawed or not (names or begun.may_be_empty):
             return RoundResult(None, heard.outcomes, details=heard.details, thawed=thawed)
+        if too_few := _too_few(len(names), terms):
+            return RoundResult(None, heard.outcomes, details=heard.details, failure=too_few)
         # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
         voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
         samples = {name: max(1, heard.replies[name].reply.samples) for name in names}
@@ -243,6 +245,9 @@ class SecureCollector:
             details |= heard.details
             if thawed := {at for told in heard.replies.values() for at in told.reply.thawed} & set(begun.layout.frozen):
                 return RoundResult(None, outcomes, details=details, thawed=thawed)
+            # A sum that is revealed and then discarded could be subtracted from the sum of the next attempt.
+            if server.fits and (too_few := _too_few(len(fitted), terms)):
+                return RoundResult(None, outcomes, details=details, failure=too_few)
             try:
                 server.take({name: bytes(told.data) for name, told in heard.replies.items()})
             except ValueError as error:
@@ -251,12 +256,21 @@ class SecureCollector:
         for name, why in server.left_out.items():
             outcomes[name] = outcomes[name] or REFUSED
             details.setdefault(name, why)
+        if too_few := _too_few(len(server.counted), terms):
+            return RoundResult(None, outcomes, details=details, failure=too_few)
         outcomes |= dict.fromkeys(server.counted, COUNTED)
         replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
         if self._noise is None:
             return RoundResult(begun.at + total / samples, outcomes, means(replies), details)
         vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
         return RoundResult(vector, outcomes, means(replies), details)
+
+
+def _too_few(updates: int, terms: RoundLimits) -> str:
+    """Return why a round with this many usable updates fails, or an empty string."""
+    if terms.enough is None or updates >= terms.enough:
+        return ""
+    return f"enough={terms.enough} updates are needed, but only {updates} could be used"
 
 
 def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:

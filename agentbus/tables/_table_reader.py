@@ -25,6 +25,9 @@ _MARKS = {
 }
 _PART = 1 << 20
 _FENCE = "```"
+_HEADER_LINES = 20
+"""The most lines of a header whose cells have line breaks."""
+_WRAPPED_NAMED = 10
 
 
 class Row(NamedTuple):
@@ -42,38 +45,55 @@ class Table:
         name: the file's name, for error messages.
         wanted: the required columns, by name or by position counted from 1. With None, the header is the first row that
             has several cells, or else the first row.
+        header: the number of the line on which the header starts, counted from 1. By default, the header is searched.
+        one_row_per_line: whether to refuse line breaks in cells below the header. A quotation mark in one row then
+            cannot change how other rows are read.
 
     Attributes:
         header: the column names as they appear in the file.
         separator: the character between cells.
         skipped: the number of lines above the header.
+        header_end: the number of the header's last line.
+        wrapped: the first and the last line of the first ten rows that have several lines.
+        wrapped_count: the number of rows with several lines that `rows` has read.
 
     Raises:
         BadInput: no line contains the required columns.
     """
 
-    def __init__(self, text: Iterable[str], name: str, wanted: Sequence[str] | None = None) -> None:
+    def __init__(
+        self,
+        text: Iterable[str],
+        name: str,
+        wanted: Sequence[str] | None = None,
+        *,
+        header: int | None = None,
+        one_row_per_line: bool = False,
+    ) -> None:
         self.name = name
         self._row_length = 0
+        self._one_row_per_line = one_row_per_line
+        self.wrapped: list[tuple[int, int]] = []
+        self.wrapped_count = 0
         lines = self._lines(text)
-        first: list[str] = []
+        above = sum(1 for _ in islice(lines, header - 1)) if header else 0
+        first: list[str] = []  # the lines that have been read, which may reach beyond the header
         self.header: list[str] = []
-        self.separator, self.skipped = ",", 0
-        for line in islice(lines, LOOKED_AT):
-            first.append(line)
-            if line.casefold().startswith("sep="):
-                continue
-            found = self._header_in(line, wanted)
-            if found is not None:
-                self.separator, self.header = found
-                self.skipped = len(first) - 1
+        self.separator, start, count = ",", 0, 1
+        for index in range(1 if header else LOOKED_AT):
+            first += islice(lines, max(0, index + 1 - len(first)))
+            if index < len(first) and (found := self._header_at(first, index, lines, wanted)):
+                self.separator, self.header, count = found
+                start = index
                 break
         else:
+            if header and not first:
+                raise BadInput(f"{name} has no line {header}. Correct `header`")
             if wanted is not None:
-                raise BadInput(self._missing(first, wanted))
-            self.header = _cells("".join(first[:1]), self.separator)
-            lines = chain(first[1:], lines)
-        self._rest = lines
+                raise BadInput(self._missing(first, wanted, above + 1))
+            self.header = _cells(first[:1], self.separator)
+        self.skipped, self.header_end = above + start, above + start + count
+        self._rest = chain(first[start + count :], lines)
 
     def place(self, column: str) -> int:
         """Return the index of a column, given its name or position. Raises `BadInput`."""
@@ -81,23 +101,44 @@ class Table:
 
     def rows(self) -> Generator[Row, None, None]:
         """Yield the non-empty rows below the header. Raises `BadInput`."""
-        reader = csv.reader(self._rest, delimiter=self.separator, strict=True, skipinitialspace=True)
         width = len(self.header)
         self._row_length = 0
+        for line, cells in self._single_lines() if self._one_row_per_line else self._records():
+            self._row_length = 0
+            if not any(map(cleaned, cells)) or cells[0].startswith(_FENCE):
+                continue
+            if len(cells) != width:
+                if len(cells) < width or any(map(cleaned, cells[width:])):
+                    text = f"{len(cells)} values, but the header names {width} columns"
+                    raise BadInput(f"{self.name}, line {line}: {text}")
+                del cells[width:]
+            yield Row(line, cells)
+
+    def _records(self) -> Iterator[tuple[int, list[str]]]:
+        reader = csv.reader(self._rest, delimiter=self.separator, strict=True, skipinitialspace=True)
+        line = self.header_end
         try:
             for cells in reader:
-                self._row_length = 0
-                line = self.skipped + 1 + reader.line_num
-                if not any(map(cleaned, cells)) or cells[0].startswith(_FENCE):
-                    continue
-                if len(cells) != width:
-                    if len(cells) < width or any(map(cleaned, cells[width:])):
-                        text = f"{len(cells)} values, but the header names {width} columns"
-                        raise BadInput(f"{self.name}, line {line}: {text}")
-                    del cells[width:]
-                yield Row(line, cells)
+                start, line = line + 1, self.header_end + reader.line_num
+                if start < line:
+                    self.wrapped_count += 1
+                    if len(self.wrapped) < _WRAPPED_NAMED:
+                        self.wrapped.append((start, line))
+                yield line, cells
         except csv.Error as error:
-            raise BadInput(f"{self.name}, line {self.skipped + 1 + reader.line_num}: {error}") from None
+            end = self.header_end + reader.line_num
+            cause = f". A quotation mark in line {line + 1} has opened a cell" if line + 1 < end else ""
+            raise BadInput(f"{self.name}, line {end}: {error}{cause}") from None
+
+    def _single_lines(self) -> Iterator[tuple[int, list[str]]]:
+        for number, line in enumerate(self._rest, self.header_end + 1):
+            try:
+                yield number, next(csv.reader([line], delimiter=self.separator, strict=True, skipinitialspace=True), [])
+            except csv.Error as error:
+                raise BadInput(
+                    f"{self.name}, line {number}: {error}. With `one_row_per_line`, each quoted cell must end in its "
+                    "line. Remove the stray quotation mark, or the line break in the cell"
+                ) from None
 
     def _lines(self, text: Iterable[str]) -> Iterator[str]:
         # Iterating over a file would read a line of any length into memory.
@@ -117,9 +158,28 @@ class Table:
         except OSError as error:
             raise BadInput(f"{self.name}: {error.strerror}") from None
 
-    def _header_in(self, line: str, wanted: Sequence[str] | None) -> tuple[str, list[str]] | None:
+    def _header_at(
+        self, first: list[str], index: int, more: Iterator[str], wanted: Sequence[str] | None
+    ) -> tuple[str, list[str], int] | None:
+        """Return the separator, the cells and the number of lines of a header that starts with ``first[index]``."""
+        if first[index].casefold().startswith("sep="):
+            return None
+        quotes, end = first[index].count('"'), index + 1
+        while quotes % 2 and end < index + _HEADER_LINES:  # a heading may have a line break
+            first += islice(more, max(0, end + 1 - len(first)))
+            if end == len(first):
+                break
+            quotes, end = quotes + first[end].count('"'), end + 1
+        for count in dict.fromkeys((1 if quotes % 2 else end - index, 1)):
+            if found := self.header_in(first[index : index + count], wanted):
+                return *found, count
+        return None
+
+    @staticmethod
+    def header_in(lines: Sequence[str], wanted: Sequence[str] | None) -> tuple[str, list[str]] | None:
+        """Return the separator and the cells of these lines, if they are one row that has the wanted columns."""
         for separator in SEPARATORS:
-            cells = _cells(line, separator)
+            cells = _cells(lines, separator)
             if wanted is None:
                 if sum(map(bool, cells)) > 1:
                     return separator, cells
@@ -127,13 +187,13 @@ class Table:
                 return separator, cells
         return None
 
-    def _missing(self, lines: Sequence[str], wanted: Sequence[str]) -> str:
+    def _missing(self, lines: Sequence[str], wanted: Sequence[str], number: int) -> str:
         """Build the error message for a file that lacks a required column."""
         rows = [[cleaned(cell) for cell in line.split(mark)] for line in lines for mark in SEPARATORS if mark in line]
         header = next((row for row in rows if len(row) > 1), [cleaned(line) for line in lines[:1]])
         lacking = next((name for name in wanted if not _has(header, [name])), "")
         there = f"; there are {', '.join(header)[:160]}" if any(header) else ": it is empty"
-        return f"{self.name}, line 1: no column {lacking!r}{there}"
+        return f"{self.name}, line {number}: no column {lacking!r}{there}"
 
 
 def marked_encoding(start: bytes) -> str:
@@ -163,20 +223,26 @@ def encoding_of(source: BinaryIO | GzipFile) -> str:
     return "utf-8"
 
 
-def _cells(line: str, separator: str) -> list[str]:
+def _cells(lines: Sequence[str], separator: str) -> list[str]:
+    """Return the cells of lines that are one row, or else no cells."""
     try:
-        return [cleaned(cell) for row in csv.reader([line], delimiter=separator, skipinitialspace=True) for cell in row]
+        rows = list(csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=len(lines) > 1))
     except csv.Error:
         return []
+    return [cleaned(cell) for cell in rows[0]] if len(rows) == 1 else []
+
+
+def _unwrapped(heading: str) -> str:
+    return " ".join(heading.casefold().split())
 
 
 def _has(header: Sequence[str], wanted: Sequence[str]) -> bool:
-    known = {cell.casefold() for cell in header}
-    return all(name.casefold() in known or (name.isdecimal() and 0 < int(name) <= len(header) > 1) for name in wanted)
+    known = set(map(_unwrapped, header))
+    return all(_unwrapped(name) in known or (name.isdecimal() and 0 < int(name) <= len(header) > 1) for name in wanted)
 
 
 def _place(header: Sequence[str], column: str, name: str) -> int:
-    for spelt in (str, str.casefold):
+    for spelt in (str, str.casefold, _unwrapped):
         found = [place for place, cell in enumerate(header) if spelt(cell) == spelt(column)]
         if len(found) == 1:
             return found[0]

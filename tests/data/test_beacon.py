@@ -14,7 +14,7 @@ from agentbus.agents._agent import renew
 from agentbus.cli import main
 from agentbus.data import Beacon, GenomeOwner
 from agentbus.data._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
-from agentbus.data._vcf import Allele, read_alleles
+from agentbus.data._vcf import Allele, read_vcf
 from agentbus.errors import ConfigurationError
 from agentbus.tables import BadInput
 from tests.cli.commands import end, line, running
@@ -30,6 +30,10 @@ def vcf(*lines):
     table = [["#CHROM", "POS", "ID", "REF", "ALT", "QUAL", "FILTER", "INFO", "FORMAT", *names]]
     table += [[*row[:2], ".", *row[2:4], ".", "PASS", ".", "GT:DP", *(f"{gt}:1" for gt in row[4:])] for row in rows]
     return "".join(["##fileformat=VCFv4.2\n", *("\t".join(row) + "\n" for row in table)]).encode()
+
+
+def read_alleles(path, least, assembly=""):
+    return read_vcf(path, least, assembly).common
 
 
 def owner(folder, *lines, assembly="GRCh37", least=1):
@@ -106,7 +110,7 @@ def test_the_reader_counts_samples_for_each_alternate_allele(tmp_path, save):
         (vcf("2 100 C A 0/2"), "allele 2"),
         (vcf("2 100 C A C/A"), "genotype"),
         (vcf("2 100 C A 1").replace(b"GT:", b"DS:"), "no genotypes"),
-        (vcf("NC_000002.11 100 C A 1"), "such as 2"),
+        (vcf("NC_000002.12 100 C A 1"), "belongs to GRCh38, not to hg19"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -171,8 +175,9 @@ async def test_other_questions_get_the_error_response(tmp_path):
             ("end", "100"),
             ("filters", "NCIT:C20197"),
             ("alternateBases", "A,T"),
-            ("referenceName", "refseq:NC_000002.11"),
-            ("requestedGranularity", "count"),
+            ("referenceName", "refseq:NC_000002.12"),
+            ("referenceName", "chr99"),
+            ("requestedGranularity", "all"),
         ]:
             refusal = await get(session, **{name: value})
             assert (refusal[:3], name in refusal) == ("400", True), refusal
@@ -187,6 +192,10 @@ async def test_other_questions_get_the_error_response(tmp_path):
 
 async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp_path):
     class Silent(Agent):
+        @rpc(DescribeData, DataOffer)
+        async def offer(self, asked, ctx):
+            return DataOffer(kind="cohort", assembly="GRCh37")
+
         @rpc(AskAllele, AlleleAnswer)
         async def answer(self, asked, ctx):
             await asyncio.Event().wait()
@@ -204,7 +213,9 @@ async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp
 @pytest.mark.slow
 async def test_the_commands_serve_a_cohort(tmp_path):
     (cohort := tmp_path / "cohort.vcf.gz").write_bytes(gzip.compress(vcf("2 100 C A 0/1 0/1")))
-    serve = ["data", "serve", str(cohort), "--assembly", "GRCh37", "--least", "2", "--name", "north"]
+    (other := tmp_path / "other.vcf").write_bytes(vcf("3 100 C A 0/1 0/1"))
+    serve = ["data", "serve", str(cohort), str(other), "--cache", str(tmp_path / "cache")]
+    serve += ["--assembly", "GRCh37", "--least", "2", "--name", "north"]
     assert main([*serve, "--url", "memory://"]) == 2  # --asker is missing.
     (tmp_path / "nats").mkdir()
     server = NatsServer(tmp_path / "nats")
@@ -219,7 +230,8 @@ async def test_the_commands_serve_a_cohort(tmp_path):
             url = json.loads(await line(beacon.stdout))["url"]
             assert url.startswith("http://127.0.0.1:")
             async with aiohttp.ClientSession(url) as session:
-                assert await get(session) is True
+                assert await get(session) is await get(session, referenceName="3") is True
+            assert len(list((tmp_path / "cache").iterdir())) == 2
             assert (await end(beacon, signal.SIGTERM)).status == 0
     finally:
         server.stop(kill=True)

@@ -3,7 +3,8 @@
 import pytest
 
 from agentbus.data import Terms
-from agentbus.data._private_table import read_entries, read_table
+from agentbus.data._csv_file import CsvFormat
+from agentbus.data._private_table import read_list, read_table
 from agentbus.errors import ConfigurationError
 from agentbus.tables import BadInput
 
@@ -32,12 +33,20 @@ def read(tmp_path, content, **changes):
 def test_a_saved_table_equals_the_clean_table(tmp_path, content):
     table = read(tmp_path, content)
     assert table.cells == {"pay": [2401, -6, None], "town": [0, 1, None]}
-    assert (table.rows, table.clean.decode(), table.warnings) == (3, CLEAN, [])
+    assert (table.summary.people, table.clean.decode()) == (3, CLEAN)
+    assert len(table.summary.warnings) == ("guessed" in table.summary.encoding)
 
 
 @pytest.mark.parametrize(
     ("cell", "mark", "steps"),
-    [("1.500", ".", 3), ("1.500", ",", 3000), ("1,500", ".", 3000), ("0,500", "", 1), ("1.000.000", "", 2 * 10**6)],
+    [
+        ("1.500", ".", 3),
+        ("1.500", ",", 3000),
+        ("1,500", ".", 3000),
+        ("0,500", "", 1),
+        ("0.2500000000000000000001", "", 1),
+        ("1.000.000", "", 2 * 10**6),
+    ],
 )
 def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
     assert read(tmp_path, f"id;pay;town\n1;{cell};\n", decimal=mark).cells["pay"] == [steps]
@@ -75,9 +84,9 @@ def test_a_cell_may_have_several_lines(tmp_path):
 
 
 def test_the_owner_is_warned_of_cells_that_are_left_out(tmp_path):
-    assert read(tmp_path, "id,pay,town\n1,,Bonn\n2,,Köln\n").warnings == [
-        "column 'town' has unknown categories in 1 of its cells",
+    assert read(tmp_path, "id,pay,town\n1,,Bonn\n2,,Köln\n").summary.warnings == [
         "column 'pay' has no values",
+        "column 'town' has unknown categories in 1 of its cells",
     ]
 
 
@@ -91,7 +100,7 @@ def test_a_numbered_category_may_be_saved_with_decimals(tmp_path):
 def test_a_list_that_a_spreadsheet_has_changed_is_refused(tmp_path, rows, cause):
     (tmp_path / "t.csv").write_text(f"account\n{rows}\n")
     with pytest.raises(BadInput, match=cause):
-        read_entries(tmp_path / "t.csv", "account")
+        read_list(tmp_path / "t.csv", "account", CsvFormat())
 
 
 @pytest.mark.parametrize(
@@ -108,6 +117,14 @@ def test_a_list_that_a_spreadsheet_has_changed_is_refused(tmp_path, rows, cause)
         (TOML.replace("100", "0.5"), "not multiples of 1"),
         (TOML.replace("100", "1e15"), "larger `step`"),
         (TOML + 'sex = ["f", "F"]', "repeated"),
+        (TOML + "ph.ecog = { from = 0, to = 4 }", 'in quotes: "ph.ecog" ='),
+        (TOML + 'a.b.c = ["x"]', 'in quotes: "a.b.c" ='),
+        (TOML + "header = 2", r"above the line \[columns\]"),
+        ('encoding = "base64"\n' + TOML, "encoding='base64' is unknown"),
+        ("header = 0\n" + TOML, "counted from 1"),
+        ("missing = [1.5]\n" + TOML, "list of strings"),
+        ("rows_per_person = 0\n" + TOML, "from 1 to"),
+        ('one_row_per_line = "no"\n' + TOML, "true or false"),
         ("person =", "not valid TOML"),
     ],
 )

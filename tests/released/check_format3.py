@@ -189,6 +189,9 @@ async def test_owners_keep_their_answers_budgets_approvals_and_outputs(written, 
             await overlap(node, ["bob", "eve"], to="list")
         assert await overlap(node, ["bob"], to="list") == {"bob"}
     table, names = [await records_of("data", "log", folder) for folder in ("table", "list")]
+    counted = [(record["kind"], record["count"]) for record in (*table[4:], *names[2:])]
+    assert counted == [("repeat", 1), ("refusal", 1), ("refusal", 1)]
+    del table[4:], names[2:]
     assert [(record["kind"], record.get("millionths") or record["outcome"]) for record in table] == [
         ("statistic", 750_000),
         ("program", "approved"),

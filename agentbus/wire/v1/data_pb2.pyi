@@ -6,8 +6,10 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class DescribeData(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("entries",)
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: int
+    def __init__(self, entries: _Optional[int] = ...) -> None: ...
 
 class DataColumn(_message.Message):
     __slots__ = ("name", "low", "high", "step", "categories")
@@ -24,7 +26,7 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +34,7 @@ class DataOffer(_message.Message):
     EDITION_FIELD_NUMBER: _ClassVar[int]
     PROGRAMS_FIELD_NUMBER: _ClassVar[int]
     ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
+    ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
     budget: int
@@ -39,29 +42,34 @@ class DataOffer(_message.Message):
     edition: int
     programs: bool
     assembly: str
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ...) -> None: ...
+    rows_per_person: int
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ...) -> None: ...
 
 class AskStatistic(_message.Message):
-    __slots__ = ("kind", "column", "step", "where", "millionths", "columns")
+    __slots__ = ("kind", "column", "step", "where", "millionths", "columns", "rows_per_person")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMN_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     WHERE_FIELD_NUMBER: _ClassVar[int]
     MILLIONTHS_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
     kind: str
     column: str
     step: str
     where: _containers.RepeatedScalarFieldContainer[str]
     millionths: int
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
-    def __init__(self, kind: _Optional[str] = ..., column: _Optional[str] = ..., step: _Optional[str] = ..., where: _Optional[_Iterable[str]] = ..., millionths: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ...) -> None: ...
+    rows_per_person: int
+    def __init__(self, kind: _Optional[str] = ..., column: _Optional[str] = ..., step: _Optional[str] = ..., where: _Optional[_Iterable[str]] = ..., millionths: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., rows_per_person: _Optional[int] = ...) -> None: ...
 
 class NoisyNumbers(_message.Message):
-    __slots__ = ("numbers",)
+    __slots__ = ("numbers", "read_at_s")
     NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    READ_AT_S_FIELD_NUMBER: _ClassVar[int]
     numbers: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+    read_at_s: int
+    def __init__(self, numbers: _Optional[_Iterable[int]] = ..., read_at_s: _Optional[int] = ...) -> None: ...
 
 class AskOverlap(_message.Message):
     __slots__ = ("points",)
@@ -112,9 +120,13 @@ class AskAllele(_message.Message):
     def __init__(self, assembly: _Optional[str] = ..., chromosome: _Optional[str] = ..., start: _Optional[int] = ..., reference: _Optional[str] = ..., alternate: _Optional[str] = ...) -> None: ...
 
 class AlleleAnswer(_message.Message):
-    __slots__ = ("exists", "other_assembly")
+    __slots__ = ("exists", "other_assembly", "unknown_chromosome", "checked")
     EXISTS_FIELD_NUMBER: _ClassVar[int]
     OTHER_ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_CHROMOSOME_FIELD_NUMBER: _ClassVar[int]
+    CHECKED_FIELD_NUMBER: _ClassVar[int]
     exists: bool
     other_assembly: str
-    def __init__(self, exists: bool = ..., other_assembly: _Optional[str] = ...) -> None: ...
+    unknown_chromosome: bool
+    checked: bool
+    def __init__(self, exists: bool = ..., other_assembly: _Optional[str] = ..., unknown_chromosome: bool = ..., checked: bool = ...) -> None: ...

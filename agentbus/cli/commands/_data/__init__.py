@@ -1,8 +1,8 @@
 """Analyze private data that stays with its owners.
 
-If you own data, use 'serve' to answer questions about it. 'log' lists the answers that you have given. If someone has
-run a program on your data, 'show' prints the program's result, so that you can check the result before you approve its
-release.
+If you own data, use 'check' to see how your file is read, and 'serve' to answer questions about it. 'log' lists the
+answers that you have given. If someone has run a program on your data, 'show' prints the program's result, so that you
+can check the result before you approve its release.
 
 To query other people's data, find the owners with 'ls'. 'ask' returns a statistic with differential privacy, 'overlap'
 finds the entries that your list shares with an owner's list, and 'run' runs a WebAssembly program on an owner's table.
@@ -14,9 +14,10 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 
 from ..._common_options import Subcommand, add_subcommands
-from . import _asking, _beacon, _records, _serve
+from . import _asking, _beacon, _check, _records, _serve
 
 ACTS: dict[str, Subcommand] = {
+    "check": _check.CHECK,
     "serve": _serve.SERVE,
     "ls": _asking.LS,
     "ask": _asking.ASK,

@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, overlap, run_at
+from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, margin_of, overlap, run_at
 from agentbus.data._codec import DataOffer, DescribeData, read_columns
-from agentbus.data._private_table import read_entries
+from agentbus.data._private_table import read_list
 from agentbus.data._run_at import DEADLINE_S
 from agentbus.data._terms import MILLION, NumericColumn, epsilon_text
 from agentbus.errors import ConfigurationError, NoResponders
@@ -22,8 +22,9 @@ from agentbus.runtime._node import Node
 from ... import _output as output
 from ..._broker_connection import own_name
 from ..._cancellable_request import asker
-from ..._common_options import Subcommand, add_link, blocking, duration, seconds
+from ..._common_options import Subcommand, add_link, blocking, count, duration, seconds
 from ..._error_output import UsageError
+from ._check import add_format, format_of
 
 
 def _add_asker(parser: ArgumentParser, timeout_s: float | None) -> None:
@@ -69,7 +70,8 @@ def _offer_as_json(owner: str, offer: DataOffer) -> dict[str, Any]:
         for each in read_columns(offer.columns).values()
     }
     budget = {"epsilon": offer.budget / MILLION, "left": offer.left / MILLION, "edition": offer.edition}
-    return {"name": owner, "kind": offer.kind, **budget, "programs": offer.programs, "columns": columns}
+    terms = {"programs": offer.programs, "rows_per_person": offer.rows_per_person or 1, "columns": columns}
+    return {"name": owner, "kind": offer.kind, **budget, **terms}
 
 
 def _offer_as_cells(offer: DataOffer) -> list[str]:
@@ -77,10 +79,11 @@ def _offer_as_cells(offer: DataOffer) -> list[str]:
         return ["", "", f"alleles of {offer.assembly}"]
     if offer.kind != "table":
         return [f"{offer.left} of {offer.budget} entries" if offer.budget else "", "", ""]
+    rows = f"; up to {offer.rows_per_person} rows per person" if offer.rows_per_person > 1 else ""
     return [
         f"epsilon {epsilon_text(offer.left)} of {epsilon_text(offer.budget)}",
         "yes" if offer.programs else "no",
-        "; ".join(f"{each.name}: {each}" for each in read_columns(offer.columns).values()),
+        "; ".join(f"{each.name}: {each}" for each in read_columns(offer.columns).values()) + rows,
     ]
 
 
@@ -102,6 +105,13 @@ def _configure_ask(parser: ArgumentParser) -> None:
         help="how much of each owner's privacy budget to spend; a larger value gives a more accurate answer",
     )
     parser.add_argument("--to", action="append", required=True, metavar="OWNER,...", help="the owners to ask")
+    parser.add_argument("--dry-run", action="store_true", help="print only the answer's margin, and spend nothing")
+    parser.add_argument(
+        "--rows",
+        type=count,
+        metavar="N",
+        help="for the dry run of a mean: your estimate of the number of matching rows",
+    )
     _add_asker(parser, 60.0)
 
 
@@ -109,6 +119,8 @@ def _question(arguments: Namespace) -> Count | Sum | Mean | Histogram:
     kind, column, where = arguments.question, arguments.column, arguments.where
     if arguments.step is not None and kind != "histogram":
         raise UsageError("--step applies only to a histogram. Leave it out")
+    if arguments.rows and not (arguments.dry_run and kind == "mean"):
+        raise UsageError("--rows applies only to a mean with --dry-run. Leave it out")
     if kind == "count":
         if column:
             raise UsageError("count takes no column. Choose the people with --where")
@@ -120,25 +132,48 @@ def _question(arguments: Namespace) -> Count | Sum | Mean | Histogram:
     return (Sum if kind == "sum" else Mean)(column, where=where)
 
 
+def _owners(arguments: Namespace) -> list[str]:
+    return [name.strip() for names in arguments.to for name in names.split(",") if name.strip()]
+
+
 async def _ask(arguments: Namespace) -> Statistic:
     question = _question(arguments)
-    owners = [name.strip() for names in arguments.to for name in names.split(",") if name.strip()]
     async with _node(arguments) as node:
-        return await ask(node, question, epsilon=arguments.epsilon, to=owners, timeout_s=arguments.timeout)
+        return await ask(node, question, epsilon=arguments.epsilon, to=_owners(arguments), timeout_s=arguments.timeout)
+
+
+async def _dry_run(arguments: Namespace) -> None:
+    question, owners = _question(arguments), _owners(arguments)
+    async with _node(arguments) as node:
+        margin = await margin_of(
+            node, question, epsilon=arguments.epsilon, to=owners, rows=arguments.rows, timeout_s=arguments.timeout
+        )
+    if arguments.json:
+        output.record({"margin": margin})
+    else:
+        output.line(f"margin: {_rounded(margin, 3)}")
+        output.note("the margin holds with a probability of 95 %; nothing was spent")
 
 
 def _execute_ask(arguments: Namespace) -> int:
     """Print the statistic. The exit status is 1 if an owner is missing from it."""
+    if arguments.dry_run:
+        asyncio.run(_dry_run(arguments))
+        return 0
     result = asyncio.run(_ask(arguments))
+    read_at = {owner: time.isoformat() for owner, time in result.read_at.items()}
     failures = {owner: f"{type(error).__name__}: {error}" for owner, error in result.failures.items()}
     if arguments.json:
-        output.record({"values": result.values, "margin": result.margin, "owners": result.owners, "failures": failures})
+        sources = {"owners": result.owners, "failures": failures, "read_at": read_at}
+        output.record({"values": result.values, "margin": result.margin, **sources})
     else:
         margin = _rounded(result.margin, 3)
         digits = 6 if arguments.question == "mean" else 15
         rows = [[label, _rounded(value, digits), margin] for label, value in result.values.items()]
         output.table(((arguments.column or "people").upper(), "VALUE", "MARGIN"), rows, ("VALUE", "MARGIN"))
         output.note(f"answered by {', '.join(result.owners)}; each margin holds with a probability of 95 %")
+        for owner, time in read_at.items():
+            output.note(f"the answer of {owner} is from its table as it was read at {time}")
         for owner, failure in failures.items():
             output.note(f"{owner} is not included: {failure}")
     return int(bool(failures))
@@ -154,11 +189,14 @@ def _configure_overlap(parser: ArgumentParser) -> None:
     parser.add_argument("file", metavar="FILE", help="the CSV file with your entries")
     parser.add_argument("--column", required=True, metavar="NAME", help="the column with your entries")
     parser.add_argument("--to", required=True, metavar="OWNER", help="the owner of the other list")
+    add_format(parser)
     _add_asker(parser, 3600.0)
 
 
 async def _overlap(arguments: Namespace) -> None:
-    entries = read_entries(arguments.file, arguments.column)
+    entries, summary = read_list(arguments.file, arguments.column, format_of(arguments))
+    for warning in summary.warnings:
+        output.note(f"warning: {warning}")
     async with _node(arguments) as node:
         common = await overlap(node, entries, to=arguments.to, timeout_s=arguments.timeout)
     for entry in sorted(common):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from agentbus.data._audit_counts import read_counts
 from agentbus.data._owner_folder import Record, read_output, read_records
 from agentbus.data._terms import MILLION, epsilon_text
 
@@ -18,20 +19,47 @@ def _configure_log(parser: ArgumentParser) -> None:
 
 def _log(arguments: Namespace) -> int:
     records = read_records(arguments.folder)
+    counts = _counts(arguments.folder, records)
     if arguments.json:
         for each in records:
             output.record({**each, "epsilon": each["millionths"] / MILLION} if "millionths" in each else each)
+        for each in counts:
+            output.record(each)
         return 0
-    rows = [[each["time"], each["asker"], *_cells(each)] for each in records]
+    rows = [[each["time"], each["asker"], *_cells(each)] for each in (*records, *counts)]
     output.table(("TIME", "ASKER", "QUESTION", "EPSILON", "ANSWER"), rows, ("EPSILON",))
     output.note(f"epsilon spent: {epsilon_text(sum(each.get('millionths', 0) for each in records))}")
     return 0
 
 
+def _counts(folder: str, records: list[Record]) -> list[Record]:
+    """Return the counts of repeats and refusals. A repeat gets the question and the answer that it has repeated."""
+    keys, shown = ("question", "millionths", "terms"), ("question", "answer", "values", "margin", "read_at")
+    stored = {tuple(map(each.get, keys)): each for each in records if each["kind"] == "statistic"}
+    counts = read_counts(folder)
+    for each in counts:
+        about = each.pop("about")
+        source = stored.get(tuple(map(about.get, keys)), about)
+        each.update({name: source[name] for name in (*shown, "reason") if name in source})
+    return counts
+
+
+def _answer(record: Record) -> str:
+    if "values" not in record:  # Earlier releases have recorded only the numbers from which an asker computes values.
+        return f"raw numbers: {' '.join(map(str, record['answer']))}" if "answer" in record else ""
+    values = ", ".join(f"{label}: {value:.15g}" for label, value in record["values"].items())
+    return f"{values} (margin {record['margin']:g})"
+
+
 def _cells(record: Record) -> list[str]:
     kind = record["kind"]
     if kind == "statistic":
-        return [record["question"], epsilon_text(record["millionths"]), " ".join(map(str, record["answer"]))]
+        return [record["question"], epsilon_text(record["millionths"]), _answer(record)]
+    if kind in ("repeat", "refusal"):
+        times = "once" if record["count"] == 1 else f"{record['count']:,} times since {record['first']}"
+        if kind == "repeat":
+            return [f"{record.get('question', 'other questions')} (repeated {times})", "0", _answer(record)]
+        return [f"refused {times}", "0", record.get("reason", "")]
     if kind == "overlap":
         return [f"overlap of {record['entries']} entries", "", ""]
     reason = f": {record['reason']}" if record.get("reason") else ""
@@ -64,7 +92,7 @@ def visible(result: bytes) -> str:
     return "\n".join(lines)
 
 
-LOG = Subcommand("show the questions, answers and approvals in an owner's folder", _configure_log, _log)
+LOG = Subcommand("show the answers, repeats, refusals and approvals in an owner's folder", _configure_log, _log)
 SHOW = Subcommand(
     "show a program's complete result, so that you can decide whether to approve it", _configure_show, _show
 )

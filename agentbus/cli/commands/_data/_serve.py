@@ -1,4 +1,4 @@
-"""``agentbus data serve``, which runs the owner of one file."""
+"""``agentbus data serve``, which runs the owner of a table, a list or a cohort."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 
 from agentbus.agents._agent import Agent
-from agentbus.data import GenomeOwner, ListOwner, TableOwner, Terms
+from agentbus.data import GenomeOwner, ListOwner, TableOwner
+from agentbus.data._csv_file import FORMAT_SETTINGS
 from agentbus.data._genome_owner import LEAST
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
@@ -15,17 +16,19 @@ from agentbus.runtime._run_entry_point import host, on_best_loop
 from ..._common_options import Subcommand, add_link, count
 from ..._error_output import UsageError
 from ..._output import record
+from ._check import VCF_ENDINGS, add_format, format_of, terms_of
 
-_OPTIONS = ("terms", "column", "asker", "most", "folder", "new", "assembly", "least")
+_OPTIONS = ("terms", "column", "asker", "most", "folder", "new", "assembly", "least", "cache", *FORMAT_SETTINGS)
 """The options that apply to only some kinds of data."""
 
 
 def _configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "file",
+        nargs="+",
         metavar="FILE",
-        help="the file with the private data: a table to query, a list to compare with other lists, or a VCF file "
-        "with genomes",
+        help="the file with the private data: a table to query, a list to compare with other lists, or one or more "
+        "VCF files with genomes",
     )
     parser.add_argument(
         "--terms",
@@ -48,6 +51,12 @@ def _configure(parser: ArgumentParser) -> None:
         help=f"for a VCF file: report that an allele is present only if at least N samples carry it (default: {LEAST})",
     )
     parser.add_argument(
+        "--cache",
+        metavar="FOLDER",
+        help="for a VCF file: the private folder that saves reading an unchanged file again (default: genomes in "
+        "$AGENTBUS_HOME)",
+    )
+    parser.add_argument(
         "--asker",
         action="append",
         metavar="NAME",
@@ -68,27 +77,35 @@ def _configure(parser: ArgumentParser) -> None:
         "--name",
         help="the owner's name, which askers give with --to; it is also the node's name (default: the identity's name)",
     )
+    add_format(parser)
     add_link(parser)
 
 
 def _owner(arguments: Namespace) -> Agent:
     """Create the owner for the kind of data that the arguments describe."""
-    if arguments.assembly or arguments.file.lower().endswith((".vcf", ".vcf.gz", ".vcf.bgz")):
-        _check_options(arguments, "a VCF file", required=("assembly", "asker"), optional=("least",))
+    file, *more = arguments.file
+    if arguments.assembly or file.lower().endswith(VCF_ENDINGS):
+        _check_options(arguments, "a VCF file", required=("assembly", "asker"), optional=("least", "cache"))
         least = arguments.least or LEAST
-        return GenomeOwner(arguments.file, assembly=arguments.assembly, askers=arguments.asker, least=least)
+        return GenomeOwner(
+            arguments.file, assembly=arguments.assembly, askers=arguments.asker, least=least, cache=arguments.cache
+        )
+    if more:
+        raise UsageError("a table or a list is one file. Join the files, or start an owner for each")
+    optional = ("new", *FORMAT_SETTINGS)
     if arguments.column and not arguments.terms:
-        _check_options(arguments, "a list", required=("column", "asker", "most", "folder"), optional=("new",))
+        _check_options(arguments, "a list", required=("column", "asker", "most", "folder"), optional=optional)
         return ListOwner(
-            arguments.file,
+            file,
             column=arguments.column,
             askers=arguments.asker,
             most=arguments.most,
             folder=arguments.folder,
             new=arguments.new,
+            **format_of(arguments).given,
         )
-    _check_options(arguments, "a table", required=("terms", "folder"), optional=("new",))
-    return TableOwner(arguments.file, Terms.load(arguments.terms), folder=arguments.folder, new=arguments.new)
+    _check_options(arguments, "a table", required=("terms", "folder"), optional=optional)
+    return TableOwner(file, terms_of(arguments), folder=arguments.folder, new=arguments.new)
 
 
 def _check_options(arguments: Namespace, kind: str, *, required: Sequence[str], optional: Sequence[str]) -> None:
@@ -96,7 +113,7 @@ def _check_options(arguments: Namespace, kind: str, *, required: Sequence[str], 
         raise UsageError(f"serving {kind} needs {' and '.join(missing)}. See agentbus data serve --help")
     for name in _OPTIONS:
         if getattr(arguments, name) and name not in (*required, *optional):
-            raise UsageError(f"--{name} does not apply to {kind}. Leave it out")
+            raise UsageError(f"--{name.replace('_', '-')} does not apply to {kind}. Leave it out")
 
 
 def _execute(arguments: Namespace) -> int:

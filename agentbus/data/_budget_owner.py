@@ -1,0 +1,73 @@
+"""What the owners of tables and lists share: a folder, a lease on their name, and an audit of all requests."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import asdict
+from typing import ClassVar
+
+from ..agents._agent import Agent, kept
+from ..agents._decorators import lifespan
+from ..agents._handler_context import Context
+from ..errors import BudgetExceeded, Refused, SchemaMismatch, StorageFailed
+from ._audit_counts import AuditCounts
+from ._csv_file import Summary
+from ._name_lease import NameLease
+from ._owner_folder import OwnerFolder, Record
+from ._terms import check_asker
+
+
+def warn_of_unverified_askers(ctx: Context) -> None:
+    """Log a warning if the node cannot verify the names of senders."""
+    if ctx._port().bus.guard is None:  # pyright: ignore[reportPrivateUsage]
+        ctx.log.warning("this node has no identity, so anybody can use the name of an asker")
+
+
+class BudgetOwner(Agent):
+    """The base of `TableOwner` and `ListOwner`."""
+
+    named_after_node: ClassVar[bool] = True
+    _counts: AuditCounts
+
+    def __init__(self, askers: tuple[str, ...], folder: str | os.PathLike[str], new: bool) -> None:
+        self._askers = askers
+        self._folder = kept(self, "folder", lambda: OwnerFolder(folder, new=new))
+        self._lease = kept(self, "lease", NameLease)
+
+    @lifespan
+    async def watch_lease(self, ctx: Context) -> None:
+        """End the agent if another owner takes its name."""
+        await self._lease.watch(ctx)
+
+    @asynccontextmanager
+    async def _serving(self, summary: Summary, ctx: Context) -> AsyncGenerator[list[Record]]:
+        """Take the name and the folder, log how the file was read, and yield the records."""
+        async with self._lease.held(ctx):  # first, so that a second owner leaves no folder with an unspent budget
+            with self._folder.opened() as records:
+                self._counts = AuditCounts(self._folder.path, self._askers)
+                facts = {name: getattr(summary, name) for name in ("encoding", "header", "rows", "people")}
+                ctx.log.info("the file was read", **facts)
+                for name, counts in summary.columns.items():
+                    ctx.log.info("a column was read", column=name, **asdict(counts))
+                for warning in summary.warnings:
+                    ctx.log.warning(warning)
+                if self._askers:
+                    warn_of_unverified_askers(ctx)
+                yield records
+
+    @asynccontextmanager
+    async def _admitted(self, ctx: Context) -> AsyncGenerator[None]:
+        """Check the lease and the asker of a request, and count a refusal."""
+        await self._lease.check(ctx)
+        reason = "not an asker"
+        try:
+            check_asker(self._askers, ctx.sender, ctx.me)
+            reason = "invalid request"
+            yield
+        except (Refused, SchemaMismatch) as error:
+            about = {"reason": "too little budget" if isinstance(error, BudgetExceeded) else reason}
+            with suppress(StorageFailed):  # Nothing is given away, and the asker should get the real cause.
+                await ctx.work(self._counts.add, "refusal", ctx.sender, ctx.clock(), about)
+            raise

@@ -1,0 +1,246 @@
+"""Opens the CSV file of a table or a list, and reports how the file was read.
+
+Nobody but the owner can see the file, so nobody else can notice a misreading. Every guess therefore causes a warning
+that names the setting which replaces the guess. Errors may quote cells. Warnings never do, because they are logged.
+"""
+
+from __future__ import annotations
+
+import codecs
+import io
+import os
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from itertools import chain, islice
+from typing import Any, BinaryIO, TextIO
+
+from .._validation import listed, shown, whole
+from ..errors import ConfigurationError
+from ..tables import NOTHING, BadInput, Row, Table, cleaned, encoding_of
+from ..tables._table_reader import LOOKED_AT, MAX_LINE
+
+FORMAT_SETTINGS = ("encoding", "header", "missing", "one_row_per_line")
+EXAMPLES = 3
+_GUESS = "cp1252"
+_SET_ENCODING = 'Set `encoding`, such as "cp1250", "cp1251" or "cp932", or save the file as UTF-8'
+_SET_HEADER = "Set `header` to the number of the header's line"
+
+
+def folded(name: str) -> str:
+    """Return the form in which names of columns and categories are compared."""
+    return " ".join(cleaned(name).casefold().split())
+
+
+@dataclass(frozen=True)
+class CsvFormat:
+    """The settings for reading a file. `Terms` describes them, and `of` checks them."""
+
+    encoding: str | None = None
+    header: int | None = None
+    missing: tuple[str, ...] | None = None
+    one_row_per_line: bool = False
+
+    @classmethod
+    def of(cls, encoding: object, header: object, missing: object, one_row_per_line: object) -> CsvFormat:
+        """Check a user's settings, and give each one spelling. Raises `ConfigurationError`."""
+        line = None if header is None or isinstance(header, bool) else whole(header)
+        if header is not None and (line is None or not 0 < line < 1 << 31):
+            raise ConfigurationError(f"header={shown(header)} is invalid. Use the number of a line, counted from 1")
+        if not isinstance(one_row_per_line, bool):
+            raise ConfigurationError(f"one_row_per_line={shown(one_row_per_line)} is invalid. Use true or false")
+        return cls(
+            None if encoding is None else _codec_name(encoding),
+            line,
+            None if missing is None else _markers(missing),
+            one_row_per_line,
+        )
+
+    @property
+    def given(self) -> dict[str, Any]:
+        """The settings that differ from their defaults."""
+        return {name: value for name in FORMAT_SETTINGS if (value := getattr(self, name)) not in (None, False)}
+
+    @cached_property
+    def markers(self) -> frozenset[str]:
+        """The folded cells that stand for a missing value."""
+        return NOTHING if self.missing is None else frozenset(("", *self.missing))
+
+
+def _codec_name(encoding: Any) -> str:
+    try:
+        "".encode(encoding)  # also refuses codecs such as base64, which are not for text
+        return codecs.lookup(encoding).name
+    except (LookupError, TypeError, ValueError):
+        raise ConfigurationError(
+            f'encoding={shown(encoding)} is unknown. Use a name such as "utf-8", "cp1250" or "shift_jis"'
+        ) from None
+
+
+def _markers(missing: object) -> tuple[str, ...]:
+    found = [missing] if isinstance(missing, str | int) else listed(missing)
+    if found is None or not all(isinstance(each, str | int) and not isinstance(each, bool) for each in found):
+        raise ConfigurationError(f'missing={shown(missing)} is invalid. Use a list of strings, such as ["NA", "-99"]')
+    return tuple(sorted({folded(str(each)) for each in found}))
+
+
+@dataclass(slots=True)
+class CellCounts:
+    """The numbers of a column's cells that are missing, were replaced by a bound, or are in no category."""
+
+    missing: int = 0
+    out_of_bounds: int = 0
+    in_no_category: int = 0
+
+
+@dataclass(slots=True)
+class Summary:
+    """How a file was read. It is for the owner alone, and only `examples` has the content of cells.
+
+    Attributes:
+        header: The number of the line on which the header starts.
+        people: The number of different people, or of a list's different entries.
+        examples: The first entries or rows, as they are compared.
+    """
+
+    encoding: str = ""
+    header: int = 0
+    rows: int = 0
+    people: int = 0
+    columns: dict[str, CellCounts] = field(default_factory=dict[str, CellCounts])
+    examples: list[str] = field(default_factory=list[str])
+    warnings: list[str] = field(default_factory=list[str])
+
+
+class CsvFile:
+    """An open file. Get it from `opened`. The `summary` is complete when `rows` has been read to its end."""
+
+    def __init__(self, file: BinaryIO, name: str, wanted: Sequence[str] | None, settings: CsvFormat) -> None:
+        self.name = name
+        self._settings = settings
+        self._wanted = wanted
+        self._encoding = _encoding(file, name, settings.encoding)
+        self._guessed = self._encoding == _GUESS and settings.encoding is None
+        self._first: list[str] = []
+        self._file = file
+        self.summary = Summary("utf-8 and cp1252 (guessed)" if self._guessed else self._encoding)
+
+    @cached_property
+    def table(self) -> Table:
+        """The table below the header. Raises `BadInput`."""
+        lines, settings = self._lines(), self._settings
+        for line in islice(lines, LOOKED_AT):
+            self._first.append(line)
+            if sum(map(len, self._first)) > MAX_LINE:  # `Table` refuses such a start
+                break
+        return Table(
+            chain(self._first, lines),
+            self.name,
+            self._wanted,
+            header=settings.header,
+            one_row_per_line=settings.one_row_per_line,
+        )
+
+    def rows(self) -> Iterator[Row]:
+        """Yield the rows. Raises `BadInput`."""
+        table, summary = self.table, self.summary
+        summary.header = table.skipped + 1
+        for row in table.rows():
+            _check_quotes(row, table)
+            summary.rows += 1
+            yield row
+        summary.warnings += self.doubts()
+        if table.wrapped_count:
+            lines = ", ".join(f"{first} to {last}" for first, last in table.wrapped)
+            more = table.wrapped_count - len(table.wrapped)
+            summary.warnings.append(
+                f"quoted cells join the lines {lines}{f' and those of {more:,} more rows' if more else ''}. A stray "
+                "quotation mark hides the rows up to the next one. Check these lines, or remove the line breaks and "
+                "set `one_row_per_line`"
+            )
+
+    def doubts(self) -> list[str]:
+        """Describe each guess, which may also be the cause of an error."""
+        found: list[str] = []
+        if self._guessed:
+            found.append(f"the file is not in UTF-8, and the encoding Windows-1252 is a guess. {_SET_ENCODING}")
+        if "table" in vars(self) and self._settings.header is None and (other := self._other_header()):
+            header = self.table.skipped + 1
+            found.append(f"line {header} is read as the header, but line {other} could be the header. {_SET_HEADER}")
+        return found
+
+    def _other_header(self) -> int | None:
+        """Return a later line that also names the wanted columns. A row must not move the header, so it only warns."""
+        table, wanted = self.table, self._wanted
+        if not wanted or all(map(str.isdecimal, wanted)):
+            return None
+        header = list(filter(None, map(folded, table.header)))
+        for number, line in enumerate(self._first[table.header_end :], table.header_end + 1):
+            found = table.header_in([line], wanted)
+            if found is not None and list(filter(None, map(folded, found[1]))) != header:
+                return number
+        return None
+
+    def _lines(self) -> Iterator[str]:
+        wide = self._encoding.startswith(("utf-16", "utf-32"))
+        with io.TextIOWrapper(self._file, self._encoding if wide else "latin-1", newline="") as text:
+            try:
+                yield from self._decoded(text, wide)
+            except UnicodeError:
+                raise BadInput(f"{self.name} is not valid text in {self._encoding}. {_SET_ENCODING}") from None
+
+    def _decoded(self, text: TextIO, wide: bool) -> Iterator[str]:
+        """Decode each line on its own, so that the bytes of one row do not change how other rows are read."""
+        for number, line in enumerate(iter(partial(text.readline, MAX_LINE + 1), ""), 1):
+            if not wide:
+                encodings = ("utf-8", _GUESS) if self._guessed else (self._encoding.removesuffix("-sig"),)
+                if (line := _decode(line.encode("latin-1"), encodings)) is None:
+                    remedy = "" if self._guessed else f". {_SET_ENCODING}"  # `doubts` has the remedy for a guess
+                    raise BadInput(f"{self.name}, line {number} is not valid text in {encodings[-1]}{remedy}")
+            yield line.removeprefix("\ufeff") if number == 1 else line
+
+
+def _decode(line: bytes, encodings: Iterable[str]) -> str | None:
+    for encoding in encodings:
+        try:
+            return line.decode(encoding)
+        except UnicodeError:
+            continue
+    return None
+
+
+def _encoding(file: BinaryIO, name: str, given: str | None) -> str:
+    found = encoding_of(file)
+    file.seek(0)
+    if given and found in ("utf-8-sig", "utf-16") and not given.startswith("utf"):
+        raise BadInput(f"{name} starts with the byte order mark of {found}, but `encoding` is {given}. Leave it out")
+    return given or found
+
+
+@contextmanager
+def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings: CsvFormat) -> Generator[CsvFile]:
+    """Open a file that has the `wanted` columns. Raises `BadInput`, and adds the guesses to each such error."""
+    try:
+        with open(path, "rb") as file:
+            source = CsvFile(file, os.fspath(path), wanted, settings)
+            try:
+                yield source
+            except BadInput as error:
+                raise BadInput(". Note that ".join([str(error), *source.doubts()])) from None
+    except OSError as error:
+        raise BadInput(f"cannot read {path}: {error.strerror or error}") from None
+
+
+def _check_quotes(row: Row, table: Table) -> None:
+    """Refuse a cell that contains other rows, because two stray quotation marks would hide all people between them."""
+    separators = len(table.header) - 1
+    for cell in row.cells:
+        if "\n" in cell and separators:
+            lines = cell.split("\n")
+            first, *inner, last = (line.count(table.separator) for line in lines)
+            if set(inner) == {separators} and first + last == separators:
+                raise BadInput(
+                    f"{table.name}, line {row.line - len(lines) + 1}: a quoted cell seems to contain the rows up to "
+                    f"line {row.line}. Remove the stray quotation marks, or the line breaks in the cell"
+                )
