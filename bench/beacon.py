@@ -6,6 +6,9 @@ once at the next position. All responses are validated with the JSON schemas of 
 * The file of the published figure is ``1kg.vcf.gz`` from Debian's package python-pyvcf-examples (1000 Genomes Project).
 * The schemas are the folder ``framework/json`` of github.com/ga4gh-beacon/beacon-v2, release 2.1.1.
 
+``python -m bench.beacon --start`` compares the first and the second start of an owner. Its generated file has 100,000
+lines and 500 samples, and most of its alleles are rare, as in real cohorts.
+
 The exit status is 1 if a bar is missed.
 """
 
@@ -20,10 +23,12 @@ import json
 import re
 import sys
 import tempfile
+import time
 from argparse import ArgumentParser
 from collections import Counter
 from functools import cache
 from pathlib import Path
+from random import Random
 from typing import Any
 from urllib.parse import unquote
 
@@ -36,6 +41,16 @@ from agentbus.data import Beacon, GenomeOwner
 from agentbus.observability import configure
 
 OWNERS = 3
+PAGES = {
+    "/": "Info",
+    "/info": "Info",
+    "/service-info": "ServiceInfo",
+    "/configuration": "Configuration",
+    "/entry_types": "EntryTypes",
+    "/map": "Map",
+    "/filtering_terms": "FilteringTerms",
+}
+LINES, SAMPLES = 100_000, 500
 Allele = tuple[str, int, str, str]
 
 
@@ -60,7 +75,7 @@ def owners_of(rows: list[list[str]], folder: Path) -> dict[str, Agent]:
     for share in range(OWNERS):
         path = folder / f"{share}.vcf"
         path.write_text("".join("\t".join(row[:9] + row[9 + share :: OWNERS]) + "\n" for row in rows))
-        owners[f"biobank{share}"] = GenomeOwner(path, assembly="GRCh37", askers=["beacon"], least=1)
+        owners[f"biobank{share}"] = GenomeOwner(path, assembly="GRCh37", askers=["beacon"], least=1, cache=folder)
     return owners
 
 
@@ -70,7 +85,8 @@ def schema_at(uri: str) -> Resource:
 
 
 def is_valid(body: Any, schemas: Path, kind: str) -> bool:
-    schema = {"$ref": (schemas / "responses" / f"beacon{kind}Response.json").as_uri()}
+    name = "ga4gh-service-info-1-0-0-schema" if kind == "ServiceInfo" else f"beacon{kind}Response"
+    schema = {"$ref": (schemas / "responses" / f"{name}.json").as_uri()}
     return Draft202012Validator(schema, registry=Registry(retrieve=schema_at)).is_valid(body)  # pyright: ignore[reportCallIssue]
 
 
@@ -95,8 +111,9 @@ async def measure(owners: dict[str, Agent], pooled: dict[Allele, bool], schemas:
                 await fetch(session.get("/g_variants", params=asked | {"start": start + 1})),
             ]
             equal += answers == [expected, expected, pooled.get((name, start + 1, reference, alternate), False)]
-        await fetch(session.get("/info"), "Info")
-        for path in ("/g_variants", "/g_variants?requestedGranularity=count", "/individuals"):
+        for path, kind in PAGES.items():
+            await fetch(session.get(path), kind)
+        for path in ("/g_variants", "/g_variants?requestedGranularity=all", "/individuals"):
             await fetch(session.get(path), "Error")
     met = equal == len(pooled) and not valid[False]
     print(
@@ -107,12 +124,47 @@ async def measure(owners: dict[str, Agent], pooled: dict[Allele, bool], schemas:
     return met
 
 
+def write_cohort(path: Path) -> None:
+    rng = Random(1)
+    with path.open("w") as file:
+        print("#CHROM\tPOS\tID\tREF\tALT\tQUAL\tFILTER\tINFO\tFORMAT", *range(SAMPLES), sep="\t", file=file)
+        for line in range(LINES):
+            genotypes = ["0|0"] * SAMPLES
+            for sample in rng.sample(range(SAMPLES), min(SAMPLES, int(rng.paretovariate(0.6)))):
+                genotypes[sample] = "0|1"
+            file.write(f"1\t{1000 + 30 * line}\t.\tA\tG\t.\tPASS\t.\tGT\t" + "\t".join(genotypes) + "\n")
+
+
+async def measure_starts(folder: Path) -> bool:
+    write_cohort(folder / "cohort.vcf")
+
+    async def start() -> float:
+        began = time.perf_counter()
+        owner = GenomeOwner(folder / "cohort.vcf", assembly="GRCh37", askers=["beacon"], cache=folder / "cache")
+        async with Node("memory://", name="north", agents=[owner]):
+            return time.perf_counter() - began
+
+    first_s, second_s = await start(), await start()
+    met = second_s <= 0.2 * first_s
+    print(
+        f"second start with {LINES:,} lines and {SAMPLES} samples: {second_s:.2f} s, {second_s / first_s:.3f}x the "
+        f"first start of {first_s:.1f} s | bar: <= 0.2x | {'met' if met else 'MISSED'}"
+    )
+    return met
+
+
 def main() -> int:
     parser = ArgumentParser(description="Compare a beacon over three owners with the pooled file.")
-    parser.add_argument("--vcf", type=Path, required=True, help="a VCF file with genotypes")
-    parser.add_argument("--schemas", type=Path, required=True, help="the folder with the schemas of Beacon v2")
+    parser.add_argument("--vcf", type=Path, help="a VCF file with genotypes")
+    parser.add_argument("--schemas", type=Path, help="the folder with the schemas of Beacon v2")
+    parser.add_argument("--start", action="store_true", help="measure the second start of an owner instead")
     arguments = parser.parse_args()
     configure(level="error")
+    if arguments.start:
+        with tempfile.TemporaryDirectory() as folder:
+            return 0 if asyncio.run(measure_starts(Path(folder))) else 1
+    if not (arguments.vcf and arguments.schemas):
+        parser.error("give --vcf and --schemas, or --start")
     rows = read_rows(arguments.vcf)
     with tempfile.TemporaryDirectory() as folder:
         owners = owners_of(rows, Path(folder))

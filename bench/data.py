@@ -3,6 +3,7 @@
 * ``budget``: 1,000 questions, 30 at once, while the owner is killed ten times and the broker is wiped;
 * ``mean``: the root-mean-square error of a mean age with one owner and with four owners;
 * ``margin``: how many of 1,000 true counts are within the margin;
+* ``rows``: the same for counts, sums and means of a table with up to five rows for each person;
 * ``overlap``: the result and the CPU time of intersecting two lists of 10,000 entries.
 
 The noise is not seeded, so the figures vary between runs. The exit status is 1 if a bar is missed.
@@ -16,14 +17,14 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
 from statistics import fmean
 
 from agentbus import AgentBusError, Node
-from agentbus.data import Count, ListOwner, Mean, TableOwner, Terms, ask, overlap
+from agentbus.data import Count, ListOwner, Mean, Statistic, Sum, TableOwner, Terms, ask, overlap
 from agentbus.data._owner_folder import read_records
 from agentbus.errors import BudgetExceeded
 from agentbus.observability._log_setup import configure
@@ -34,7 +35,7 @@ URL = "memory://data"
 _RANDOM = Random(1)
 AGES = [int(_RANDOM.triangular(18, 95, 65)) for _ in range(10_000)]
 BUDGET = 8
-TERMS = f'person = "id"\nepsilon = {BUDGET}\n[columns]\nage = {{ from = 0, to = 100 }}\n'
+TERMS = f'person = "id"\nepsilon = {BUDGET}\none_row_per_line = true\n[columns]\nage = {{ from = 0, to = 100 }}\n'
 missed: list[str] = []
 
 
@@ -52,6 +53,17 @@ def write_table(path: Path, ages: Sequence[int]) -> Path:
 def everybody(number: int) -> list[str]:
     """Return a filter that matches all rows. Each number makes a new question, which gets new noise."""
     return [f"age < {101 + number}"]
+
+
+async def ask_often(
+    node: Node, question: Callable[[list[str]], Count | Sum | Mean], times: int, epsilon: float, to: list[str]
+) -> list[Statistic]:
+    """Ask for the same statistic with new noise each time, 50 times at once."""
+    results: list[Statistic] = []
+    for start in range(0, times, 50):
+        runs = range(start, min(times, start + 50))
+        results += await asyncio.gather(*(ask(node, question(everybody(run)), epsilon=epsilon, to=to) for run in runs))
+    return results
 
 
 @asynccontextmanager
@@ -100,7 +112,7 @@ async def budget(folder: Path) -> None:
     await broker.start()
     owner = await serve("--new")
     try:
-        async with Node(broker.url) as node, asyncio.timeout(300), asyncio.TaskGroup() as group:
+        async with Node(broker.url) as node, asyncio.timeout(600), asyncio.TaskGroup() as group:
             for _ in range(30):
                 group.create_task(work(node))
             for kill in range(1, 11):
@@ -129,7 +141,7 @@ async def budget(folder: Path) -> None:
 async def mean(folder: Path) -> None:
     for count, reference, bar in ((1, 0.14, 0.17), (4, 0.29, 0.35)):
         async with owners(folder, count) as (node, names):
-            results = [await ask(node, Mean("age", where=everybody(run)), epsilon=0.1, to=names) for run in range(300)]
+            results = await ask_often(node, lambda where: Mean("age", where=where), 300, 0.1, names)
         errors = [result.value - fmean(AGES) for result in results]
         error = fmean(each**2 for each in errors) ** 0.5
         within = fmean(abs(each) <= result.margin for each, result in zip(errors, results, strict=True))
@@ -139,9 +151,29 @@ async def mean(folder: Path) -> None:
 
 async def margin(folder: Path) -> None:
     async with owners(folder, 2) as (node, names):
-        results = [await ask(node, Count(where=everybody(run)), epsilon=0.1, to=names) for run in range(1000)]
+        results = await ask_often(node, Count, 1000, 0.1, names)
     share = fmean(abs(result.value - len(AGES)) <= result.margin for result in results)
     show("true counts within the margin, two owners", f"{share:.1%}", "95%", "93% to 98%", 0.93 <= share <= 0.98)
+
+
+async def several_rows(folder: Path) -> None:
+    visits = [(person, age) for person, age in enumerate(AGES[:1000]) for _ in range(1 + person % 5)]
+    (folder / "visits.csv").write_text("id,age\n" + "".join(f"{person},{age}\n" for person, age in visits))
+    columns = {"age": {"from": 0, "to": 100}}
+    terms = Terms(person="id", epsilon=10_000, columns=columns, rows_per_person=5, one_row_per_line=True)
+    owner = TableOwner(folder / "visits.csv", terms, folder=folder / "state", new=True)
+    ages = [age for _, age in visits]
+    questions: dict[str, tuple[Callable[[list[str]], Count | Sum | Mean], float]] = {
+        "counts": (Count, len(ages)),
+        "sums": (lambda where: Sum("age", where=where), sum(ages)),
+        "means": (lambda where: Mean("age", where=where), fmean(ages)),
+    }
+    async with Node(URL, name="north", agents=[owner]), Node(URL) as node:
+        for name, (question, true) in questions.items():
+            results = await ask_often(node, question, 1000, 0.5, ["north"])
+            share = fmean(abs(result.value - true) <= result.margin for result in results)
+            title = f"true {name} within the margin, up to five rows for each person"
+            show(title, f"{share:.1%}", "95%", "93% to 98%", 0.93 <= share <= 0.98)
 
 
 async def intersection(folder: Path) -> None:
@@ -158,7 +190,7 @@ async def intersection(folder: Path) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    parts = {"budget": budget, "mean": mean, "margin": margin, "overlap": intersection}
+    parts = {"budget": budget, "mean": mean, "margin": margin, "rows": several_rows, "overlap": intersection}
     if set(arguments) - set(parts):
         print(__doc__)
         return 0 if "--help" in arguments else 2

@@ -84,8 +84,6 @@ class ListOwner(BudgetOwner):
             for record in records:
                 if record["kind"] == "overlap":
                     self._tested[record["asker"]] += record["entries"]
-            if not self._points:
-                ctx.log.warning("the list has no entries")
             yield
 
     @rpc(DescribeData, DataOffer)

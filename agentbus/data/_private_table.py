@@ -35,6 +35,12 @@ _WITH_ZERO = re.compile(r"(-?\d+)[.,]0+")
 _INVISIBLE = re.compile(r"[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff]+")
 _SUMMARIES = frozenset(("total", "totals", "subtotal", "grandtotal", "sum", "summe", "average"))
 _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
+_SUSPICIOUS = {
+    "are whole numbers with decimals, such as 1.0": _WITH_ZERO,
+    "look like numbers with thousands separators": re.compile(r"[1-9]\d{0,2}([.,'])\d{3}(?:\1\d{3})*"),
+    "are errors of a spreadsheet": re.compile(r"#[a-z/0]+[!?]|#{3,}", re.IGNORECASE),
+    "have control characters": re.compile(r"[^\x00-\x08\x0e-\x1b]*[\x00-\x08\x0e-\x1b].*", re.DOTALL),
+}
 _SET_DECIMAL = 'Add decimal = "." or decimal = "," to the terms'
 
 
@@ -131,7 +137,7 @@ def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) ->
             f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. Set "
             "`missing` to the words that stand for a missing entry"
         )
-    summary.warnings += decimals_warning(entries)
+    summary.warnings += entry_warnings(keys) if keys else ["the list has no entries"]
     return entries, summary
 
 
@@ -150,14 +156,14 @@ def read_any(path: str | os.PathLike[str], settings: CsvFormat) -> Summary:
     return summary
 
 
-def decimals_warning(entries: Iterable[str]) -> list[str]:
-    """Warn of entries such as 4711.0. They are not changed, because the codes 250.0 and 250 may be different."""
-    count = sum(bool(_WITH_ZERO.fullmatch(entry.strip())) for entry in entries)
-    text = (
-        f"{count:,} of the entries are whole numbers with decimals, which do not match the same numbers without "
-        "decimals. Export the column as text"
-    )
-    return [text] if count else []
+def entry_warnings(keys: Collection[str]) -> list[str]:
+    """Warn of entries that an export seems to have changed. They stay, because 250.0 and 250 may be different codes."""
+    counts = {text: sum(map(bool, map(pattern.fullmatch, keys))) for text, pattern in _SUSPICIOUS.items()}
+    return [
+        f"{count:,} of the entries {text}, and match only entries with the same spelling. Export the column as text"
+        for text, count in counts.items()
+        if count
+    ]
 
 
 def _is_missing(cell: str, markers: Collection[str]) -> bool:

@@ -1,6 +1,7 @@
 """``agentbus data`` in a realm with identities, on a real nats-server."""
 
 import asyncio
+import json
 
 import pytest
 
@@ -48,8 +49,10 @@ async def test_an_owner_serves_and_an_asker_asks(worlds, tmp_path):  # noqa: F81
         running(*serve.split(), "--new", cwd=tmp_path, env=env) as owner,
     ):
         await line_with(owner.stdout, "north")
+        assert (await command("data ask count --epsilon 0.1 --to north --dry-run")).out == "margin: 30\n"
         asked = await command("data ask histogram age --step 50 --where stage>=2 --epsilon 100 --to north,gone", 1)
         assert asked.out.splitlines()[2].split() == ["50", "to", "100", "2", "0"]
+        assert "from its table as it was read at 20" in asked.err
         assert "gone is not included: NoResponders" in asked.err
         assert (await command("data overlap ours.csv --column id --to bank")).out == "2\n"
         async with asyncio.timeout(120):
@@ -73,10 +76,42 @@ def test_wrong_arguments_are_explained(capsys):
     for words, text in [
         ("serve t.csv --terms t.toml --name north", "needs --folder"),
         ("serve t.csv --terms t.toml --folder f --asker a --name north", "--asker does not apply"),
+        ("serve t.csv --terms t.toml --folder f --encoding cp1250 --name north", "Set `encoding` in the terms"),
+        ("serve a.csv b.csv --terms t.toml --folder f --name north", "one file"),
+        ("serve a.vcf --assembly hg19 --asker a --one-row-per-line --name north", "--one-row-per-line does not"),
+        ("ask count --epsilon 1 --to north --rows 5", "--dry-run"),
         ("ask mean --epsilon 1 --to north", "needs a column"),
     ]:
         assert main(["data", *words.split()]) == 2
         assert text in capsys.readouterr().err
+
+
+def test_check_shows_how_a_file_is_read(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "t.csv").write_bytes("Ward 3\nid;age;town\nA 1;250;Łódź\nb2;;Bonn\nc3;7;\nd4;8;\n".encode("cp1250"))
+    (tmp_path / "t.toml").write_text(
+        'person = "id"\nepsilon = 1\nencoding = "windows-1250"\n[columns]\nage = { from = 0, to = 100 }\n'
+        'town = ["Łódź"]\n',
+        encoding="utf-8",
+    )
+    assert main(["data", "check", "t.csv", "--terms", "t.toml"]) == 0
+    out, err = capsys.readouterr()
+    assert [" ".join(line.split()) for line in out.splitlines()] == [
+        "encoding: cp1250",
+        "header: line 2",
+        "people: 4 in 4 rows",
+        "COLUMN MISSING OUT OF BOUNDS IN NO CATEGORY",
+        "age 1 1 0",
+        "town 2 0 1",
+        "compared as: id=a1, age=100, town=łódź",
+        "compared as: id=b2, age=(left out), town=(left out)",
+        "compared as: id=c3, age=7, town=(left out)",
+    ]
+    assert "'age' is out of bounds in 1 of its 4 cells" in err
+    assert main(["data", "check", "t.csv", "--column", "town", "--encoding", "cp1250", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["examples"] == ["łódź", "bonn"]
+    assert main(["data", "check", "t.csv"]) == 0
+    assert "Windows-1252 is a guess" in capsys.readouterr().err
 
 
 def test_show_hides_no_byte_from_the_approver():

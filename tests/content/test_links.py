@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 from pathlib import Path
 
@@ -41,6 +42,45 @@ def test_a_snapshot_of_the_hugging_face_cache_arrives_with_its_files(tmp_path: P
     links = {"model": Symlink("../../blobs/1"), "sub": {"config": Symlink("../../../blobs/2")}}
     (tmp_path / "latest").symlink_to(cache(tmp_path, links))
     assert moved(tmp_path / "latest", tmp_path) == ({"model": "weights", "sub": {"config": "pooling"}}, [])
+
+
+ANNEX = {".git": {"object": "image"}, "scan": Symlink(".git/object"), "latest": Symlink("scan")}
+
+
+@pytest.mark.parametrize("links", ["auto", "keep"])
+def test_a_link_whose_target_is_left_out_is_named(tmp_path: Path, links) -> None:
+    make(tmp_path / "study", ANNEX)
+    arrived, warnings = moved(tmp_path / "study", tmp_path, links=links)
+    assert arrived == {"scan": Symlink(".git/object"), "latest": Symlink("scan")}
+    assert "latest -> scan is added without its target" in warnings[0]
+    assert "scan -> .git/object is added without its target" in warnings[1]
+
+
+def test_a_link_whose_target_is_left_out_is_followed_on_request(tmp_path: Path) -> None:
+    make(tmp_path / "study", {**ANNEX, "absent": Symlink(".git/absent")})
+    arrived, warnings = moved(tmp_path / "study", tmp_path, links="follow")
+    assert arrived == {"scan": "image", "latest": "image", "absent": Symlink(".git/absent")}
+    assert "absent is added without its target" in warnings[0]
+
+
+def test_a_link_into_a_hidden_folder_that_is_added_stays_a_link(tmp_path: Path) -> None:
+    make(tmp_path / "study", ANNEX)
+    assert moved(tmp_path / "study", tmp_path, links="follow", hidden=True) == (ANNEX, [])
+
+
+def test_a_link_into_the_store_is_never_followed(tmp_path: Path) -> None:
+    make(tmp_path / "study", {"store": {"block": "private"}, "link": Symlink("store/block")})
+    arrived, warnings = moved(tmp_path / "study", tmp_path, links="follow", store=tmp_path / "study/store")
+    assert arrived == {"link": Symlink("store/block")}
+    assert "link -> store/block is added without its target" in warnings[0]
+
+
+async def test_put_names_an_unsupported_object(tmp_path: Path) -> None:
+    async with Node("memory://", content=tmp_path) as node:
+        for source, cause in [({"a": 1}, "type dict"), (None, "type NoneType"), (io.StringIO("a"), 'mode "rb"')]:
+            for only_hash in (False, True):
+                with pytest.raises(ConfigurationError, match=cause):
+                    await node.content.put(source, only_hash=only_hash)
 
 
 def test_a_subfolder_of_a_snapshot_arrives_with_its_files(tmp_path: Path) -> None:

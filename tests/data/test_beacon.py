@@ -5,6 +5,7 @@ import gzip
 import json
 import signal
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import aiohttp
 import pytest
@@ -208,6 +209,86 @@ async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp
         assert await get(session) is True
     async with client_of({"south": Silent()}, timeout_s=0.01) as session:
         assert (await get(session)).startswith("503")
+
+
+async def test_the_example_requests_of_the_specification_get_the_answer_or_an_error(tmp_path):
+    examples = json.loads(Path(__file__).with_name("beacon_requests.json").read_text())["examples"]
+    answered = {f"Beacon Sequence Queries: Beacon {kind}" for kind in ("v2 GET", "v2 POST", "v1")}
+    assert answered < {each["name"] for each in examples}
+    for line_, exists in [("chr17 7577121 G A 0/1", True), ("chr17 7577121 G C 0/1", False)]:
+        async with client_of({"north": owner(tmp_path, line_, assembly="GRCh38")}) as session:
+            for name, text in (each.values() for each in examples):
+                request = (
+                    session.get(f"/g_variants{text}") if text[0] == "?" else session.post("/g_variants", data=text)
+                )
+                found = await outcome(request)
+                assert found is exists if name in answered else found.startswith("400"), (name, found)
+
+
+async def test_the_seven_mandatory_endpoints_lead_to_the_variants(tmp_path):
+    async with client_of({"north": owner(tmp_path, "2 100 C A 0/1")}) as session:
+        pages = {}
+        for path in ("/", "/info", "/service-info", "/configuration", "/entry_types", "/map", "/filtering_terms"):
+            async with session.get(path, raise_for_status=True) as response:
+                pages[path] = await response.json()
+        root = pages["/map"]["response"]["endpointSets"]["genomicVariant"]["rootUrl"]
+        assert root == str(response.url.with_path("/g_variants"))
+        assert pages["/configuration"]["response"]["entryTypes"] == pages["/entry_types"]["response"]["entryTypes"]
+        assert pages["/service-info"]["type"]["artifact"] == "beacon"
+        assert pages["/filtering_terms"]["response"] == {"filteringTerms": []}
+        assert await get(session, requestedGranularity="count") is True
+
+
+async def test_chromosomes_are_resolved_and_an_unknown_name_is_an_error(tmp_path):
+    lines = vcf("chrM 100 C A 1 1", "NC_000023.10 100 C A 1 1", "GL000220.1 100 C A 1 1", "GL000221.1 100 C A 1 0")
+    (tmp_path / "human.vcf").write_bytes(b"##contig=<ID=GL000192.1,length=547496>\n" + lines)
+    human = GenomeOwner(tmp_path / "human.vcf", assembly="GRCh37", askers=["beacon"], least=2)
+    cow = owner(tmp_path, "29 100 C A 1 1", "28 100 C A 1 0", assembly="ARS-UCD1.2", least=2)
+    async with client_of({"human": human, "cow": cow}) as session:
+        for name in ("NC_012920.1", "M", "refseq:NC_000023.10", "NC_000023", "chrX", "23", "GL000220.1"):
+            assert await get(session, referenceName=name) is True, name
+        assert await get(session, referenceName="NC_012920.1", assemblyId=None) is True
+        assert await get(session, referenceName="X", assemblyId="GCF_000001405.25") is True
+        assert await get(session, referenceName="GL000192.1") is await get(session, referenceName="Y") is False
+        for name in ("29", "chrom2", "NC_000002.99", "GL000221.1"):  # The last name would reveal a rare allele.
+            assert "400 referenceName=" in await get(session, referenceName=name)
+        cows = [await get(session, referenceName=name, assemblyId="ARS-UCD1.2") for name in ("chr29", "28", "MT")]
+        assert (cows[:2], cows[2][:3]) == ([True, False], "400")
+
+
+async def test_n_matches_each_allele_that_has_enough_carriers(tmp_path):
+    lines = ("2 100 C A 1 1 0", "2 200 C A,G,T 1 2 3", "2 300 CAT CGT 1 1 0", "2 400 A ACGT 1 1 0", "2 500 ATG A 1 1 0")
+    async with client_of({"north": owner(tmp_path, *lines, least=2)}) as session:
+        for start, reference, alternate, exists in [
+            (99, "N", "A", True),
+            (99, "C", "n", True),
+            (99, "G", "N", False),
+            (99, "C", "NN", False),
+            (199, "C", "N", False),  # Three rare alleles do not add up.
+            (299, "NAN", "CNT", True),
+            (299, "CAN", "GNT", False),
+            (399, "A", "ANNT", True),
+            (399, "A", "ANNA", False),
+            (499, "NNN", "N", True),
+        ]:
+            assert await get(session, start=start, referenceBases=reference, alternateBases=alternate) is exists
+
+
+async def test_only_the_owners_of_the_requested_assembly_decide(tmp_path):
+    owners = {"north": owner(tmp_path, "2 100 C A 1"), "south": owner(tmp_path, "2 200 C A 1", assembly="hg38")}
+    beacon = Beacon(list(owners), port=0, timeout_s=60)
+    async with (
+        Node("memory://", agents={**owners, "beacon": beacon}) as node,
+        aiohttp.ClientSession(beacon.url) as http,
+    ):
+        assert [await get(http, start=start) for start in (199, 99)] == [False, True]
+        assert [await get(http, start=start, assemblyId="GRCh38") for start in (199, 99)] == [True, False]
+        assert "GRCh37 and hg38" in await get(http, assemblyId="mm10")
+        await node.remove("south")
+        assert await get(http, start=199) is False
+        assert (await get(http, assemblyId="GRCh38")).startswith("503")
+        await node.add(owner(tmp_path, "2 200 C A 1"), name="south")
+        assert await get(http, start=199) is True
 
 
 @pytest.mark.slow

@@ -4,13 +4,14 @@ import asyncio
 import os
 import random
 import threading
+import time
 from math import log
 
 import pytest
 
 from agentbus import AllFailed, Node, NoResponders, Refused
 from agentbus.agents._agent import renew
-from agentbus.data import Count, Histogram, Mean, Sum, _table_owner, ask
+from agentbus.data import Count, Histogram, Mean, Sum, TableOwner, _table_owner, ask, margin_of
 from agentbus.data._codec import AskStatistic, NoisyNumbers, write_columns
 from agentbus.data._noise import margin_factor, scales
 from agentbus.data._owner_folder import read_records
@@ -61,15 +62,71 @@ async def test_each_owner_adds_noise_and_an_empty_column_is_answered(tmp_path):
         assert 0 <= mean.value <= 100
 
 
+@pytest.mark.parametrize("rows", [1, 5])
 @pytest.mark.parametrize("question", [Count(), Sum("x"), Mean("x"), Histogram("x", 3), Histogram("c", where=["x>0"])])
-def test_one_person_changes_an_answer_by_at_most_its_epsilon(question):
-    query = TableQuery(written(question), terms(columns={"x": {"from": -9, "to": 4}, "c": ["a", "b"]}).columns)
+def test_one_person_changes_an_answer_by_at_most_its_epsilon(question, rows):
+    query = TableQuery(written(question), terms(columns={"x": {"from": -9, "to": 4}, "c": ["a", "b"]}).columns, rows)
     losses = []
     for value in (None, *range(-9, 5)):
-        cells = {"x": [1, -3, value], "c": [0, 1, 1]}
-        vectors = zip(query.measure(cells, 2), query.measure(cells, 3), scales(query.sizes, 500_000), strict=True)
+        cells = {"x": [1, -3, *[value] * rows], "c": [0, 1, *[1] * rows]}
+        vectors = zip(
+            query.measure(cells, 2), query.measure(cells, 2 + rows), scales(query.sizes, 500_000), strict=True
+        )
         losses.append(sum(abs(a - b) / scale for one, two, scale in vectors for a, b in zip(one, two, strict=True)))
     assert 0.4999 < max(losses) <= 0.5
+
+
+VISITS = "id,age,stage,sex\n1,30,1,f\n2,50,1,m\n1,31,2,f\n1.0,32,2,f\n"
+
+
+async def test_several_rows_of_a_person_are_counted_with_more_noise_that_the_asker_must_know(tmp_path):
+    north, south = (owner(tmp_path, name, VISITS, rows_per_person=3) for name in ("north", "south"))
+    async with north, south, owner(tmp_path, "west"), asker(tmp_path) as node:
+        assert (await ask(node, Count(), epsilon=EXACT, to="north")).value == 4
+        result = await ask(node, Histogram("age"), epsilon=0.1, to="north")
+        assert result.margin == 90
+        assert 15 < sum(map(abs, result.values.values())) / 101 < 60  # 30 is expected
+        with pytest.raises(Refused, match="rows_per_person = 3, but the question assumes 1"):
+            await node.request(AskStatistic(kind="count", millionths=1), NoisyNumbers, to="south")
+        with pytest.raises(ConfigurationError, match="south has 3, west has 1"):
+            await ask(node, Count(), epsilon=1, to=["south", "west"])
+    assert read_records(tmp_path / "south") == read_records(tmp_path / "west") == []
+
+
+async def test_the_margin_is_known_before_anything_is_spent(tmp_path):
+    north, south = (owner(tmp_path, name, VISITS, rows_per_person=3) for name in ("north", "south"))
+    async with north, south, asker(tmp_path) as node:
+        options = {"epsilon": 0.5, "to": ["north", "south"]}
+        margins = {each: await margin_of(node, each, **options) for each in (Count(), Sum("age"), Histogram("sex"))}
+        assert await margin_of(node, Mean("age"), epsilon=1, to="north", rows=1000) == pytest.approx(1.271, abs=0.001)
+        with pytest.raises(ConfigurationError, match="--rows"):
+            await margin_of(node, Mean("age"), **options)
+        with pytest.raises(NoResponders):
+            await margin_of(node, Count(), epsilon=1, to=["north", "gone"])
+        assert read_records(tmp_path / "north") == []
+        assert {each: (await ask(node, each, **options)).margin for each in margins} == margins
+
+
+async def test_a_stored_answer_has_the_time_of_its_own_table(tmp_path, monkeypatch):
+    async with asker(tmp_path) as node:
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "time", lambda: 1e9)
+            earlier = table_owner(tmp_path)
+        async with Node("memory://data", name="north", agents=[earlier]):
+            await ask(node, Count(), epsilon=1, to="north")
+        async with owner(tmp_path):
+            stored, new = [(await ask(node, Count(), epsilon=each, to="north")).read_at["north"] for each in (1, 2)]
+    assert stored.isoformat() == "2001-09-09T01:46:40+00:00"
+    assert abs(new.timestamp() - time.time()) < 600
+
+
+def test_a_setting_enters_the_fingerprint_only_when_it_is_set():
+    defaults = {"rows_per_person": 1, "encoding": None, "header": None, "missing": None, "one_row_per_line": False}
+    released = "21c6c6bf6c540987e7e1a16d3095e209c56b0aae049676937880d001addba1e6"  # computed by release ea65d06c
+    assert _table_owner._fingerprint(terms(**defaults)) == released
+    given = {"rows_per_person": 2, "encoding": "cp1250", "header": 1, "missing": [], "one_row_per_line": True}
+    changes = [{}, *({name: value} for name, value in given.items())]
+    assert len({_table_owner._fingerprint(terms(**each)) for each in changes}) == 6
 
 
 def test_the_margin_covers_95_percent_of_summed_noise():
@@ -209,8 +266,9 @@ async def test_a_folder_must_be_known_intact_and_unused(tmp_path):
     async with asker(tmp_path) as node:
         async with owner(tmp_path):
             await ask(node, Count(), epsilon=1, to="north")
-            with pytest.raises(AgentStopped, match="another owner is using"):
-                await owner(tmp_path).start()
+            second = TableOwner(tmp_path / "north.csv", terms(), folder=tmp_path / "north")
+            with pytest.raises(AgentStopped, match="another owner is using the folder"):
+                await Node("memory://data", name="south", agents=[second]).start()
         for epsilon, damage in ((2, lambda text: text + '{"time": "20'), (3, str.rstrip)):
             records.write_text(damage(records.read_text()))
             async with owner(tmp_path):

@@ -1,0 +1,67 @@
+"""A cohort of several VCF files, and its cache."""
+
+import gzip
+import os
+import struct
+import zlib
+
+import pytest
+
+from agentbus.data import GenomeOwner
+from agentbus.data._cohort import Cohort
+from agentbus.data._vcf import Allele
+from agentbus.errors import ConfigurationError
+from agentbus.tables import BadInput
+
+from .test_beacon import vcf
+
+
+def block(data):
+    packed = zlib.compress(data, wbits=-15)
+    head = struct.pack("<4BI2BH2B2H", 31, 139, 8, 4, 0, 0, 255, 6, 66, 67, 2, len(packed) + 25)
+    return head + packed + struct.pack("<2I", zlib.crc32(data), len(data))
+
+
+def test_a_file_of_bgzip_needs_its_end_of_file_block(tmp_path):
+    (path := tmp_path / "cohort.vcf.gz").write_bytes(block(vcf("2 100 C A 1")) + block(b""))
+    assert Cohort([path], 1, "GRCh37", tmp_path).alleles == [Allele("2", 99, "C", "A")]
+    path.write_bytes(block(vcf("2 100 C A 1")))
+    with pytest.raises(BadInput, match="cut off"):
+        Cohort([path], 1, "GRCh37", tmp_path)
+
+
+def test_samples_are_counted_by_name_across_files_with_and_without_the_cache(tmp_path):
+    files = [tmp_path / name for name in ("one.vcf", "two.vcf.gz")]
+    files[0].write_bytes(vcf("1 100 C A 1 0", "1 200 C A 1 0", "1 300 C A 1 1"))
+    swapped = vcf("chr1 100 C A 0 1", "chr1 200 C A 1 0", "chr2 100 C A 1 1").replace(b"s0\ts1", b"s1\ts0")
+    files[1].write_bytes(gzip.compress(swapped))
+    for cached in (0, 2):
+        cohort = Cohort(files, 2, "mm10", tmp_path / "cache")
+        assert [allele[:2] for allele in cohort.alleles] == [("1", 199), ("1", 299), ("2", 99)]
+        assert (cohort.cached, cohort.chromosomes) == (cached, {"1", "2"})
+    assert [each.stat().st_mode & 0o777 for each in (tmp_path / "cache").iterdir()] == [0o600] * 2
+
+
+def test_the_cache_depends_on_the_file_the_minimum_and_the_assembly(tmp_path):
+    def read(least=1, assembly="GRCh37"):
+        cohort = Cohort([path], least, assembly, tmp_path / "cache")
+        return cohort.cached, [allele[:2] for allele in cohort.alleles]
+
+    (path := tmp_path / "cohort.vcf").write_bytes(vcf("23 100 C A 1"))
+    assert [read(), read(assembly="hg19")] == [(0, [("X", 99)]), (1, [("X", 99)])]
+    assert [read(least=2), read(assembly="mm10")] == [(0, []), (0, [("23", 99)])]
+    before = path.stat()
+    path.write_bytes(vcf("23 200 C A 1"))
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert read() == (0, [("X", 199)])
+    for each in (tmp_path / "cache").iterdir():
+        each.write_bytes(each.read_bytes()[:-9])
+    assert [read(), read()] == [(0, [("X", 199)]), (1, [("X", 199)])]
+
+
+def test_a_cache_that_cannot_be_written_only_warns(tmp_path):
+    (path := tmp_path / "cohort.vcf").write_bytes(vcf("2 100 C A 1"))
+    cohort = Cohort([path], 1, "GRCh37", path / "cache")
+    assert (len(cohort.alleles), "cannot write the cache" in cohort.warnings[0]) == (1, True)
+    with pytest.raises(ConfigurationError, match="list of paths"):
+        GenomeOwner([], assembly="GRCh37", askers=["beacon"])

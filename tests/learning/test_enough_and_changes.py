@@ -1,0 +1,74 @@
+"""`enough` is the fewest updates of a round, and changes to `Federation.weights` reach the learners."""
+
+import numpy as np
+import pytest
+
+from agentbus.errors import TooFewReplies
+from agentbus.learning import Federation, NamedWeights, Update, masks, median, multi_krum, noise
+from agentbus.learning._weight_transfer import PIECE
+
+from .toys import Adds, Judges, simulate
+
+
+class FailsOnce(Adds):
+    def fit(self, weights, plan):
+        if plan.number == 2 and self.odd != "has failed":
+            self.odd = "has failed"
+            raise MemoryError
+        return super().fit(weights, plan)
+
+
+def train(learners, **options):
+    async def work(sim, node):
+        federation = Federation(node, [np.zeros(1)], name="toys", **options)
+        return [len(done.counted) async for done in federation.rounds(3)], federation.weights[0][0]
+
+    return simulate({f"site{number}": each for number, each in enumerate(learners)}, work)
+
+
+@pytest.mark.parametrize("options", [{"rule": median()}, {"privacy": masks(threshold=3)}, {"grace_s": 0}])
+def test_a_round_with_fewer_than_enough_updates_is_repeated(options):
+    counted, weight = train([Adds(1), Adds(1), Adds(1), FailsOnce(1), FailsOnce(1)], enough=5, **options)
+    assert (counted, weight) == ([5, 5, 5], pytest.approx(3, abs=0.01))
+
+
+def test_a_run_that_cannot_get_enough_updates_ends():
+    with pytest.raises(TooFewReplies, match=r"enough=3 updates are needed, but only 2 could be used: site2: .*no data"):
+        train([Adds(1), Adds(1), Adds(1, "raise")], enough=3, deadline_s=5)
+
+
+def test_at_least_enough_learners_are_drawn():
+    assert train([Adds(1) for _ in range(6)], enough=4, sample=0.2) == ([4, 4, 4], 3)
+
+
+def test_updates_that_the_rule_leaves_out_count_towards_enough():
+    assert train([Adds(1) for _ in range(5)], enough=5, rule=multi_krum(1))[1] == 3
+
+
+def test_with_noise_enough_only_starts_a_round():
+    assert train([Adds(1), Adds(1), FailsOnce(1)], enough=3, privacy=noise(sigma=1, seed=1))[0] == [3, 2, 3]
+
+
+@pytest.mark.parametrize("kind", [Adds, Judges])
+@pytest.mark.parametrize("model", ["small", "large", "frozen"])
+def test_a_change_to_the_weights_reaches_all_learners(kind, model):
+    class Site(kind):
+        def fit(self, weights, plan):
+            self.seen.append([float(each[0]) for each in weights])
+            return Update([weights[0] + 1, weights[1]], samples=1)
+
+    start = [np.zeros(PIECE // 4 if model == "large" else 2), np.zeros(2)]
+    if model == "frozen":
+        start = NamedWeights({"head": start[0], "base": start[1]}, frozen=["base"])
+
+    async def work(sim, node):
+        federation = Federation(node, start, name="toys")
+        for _ in range(2):
+            async for done in federation.rounds(3):
+                if done.number != 2:
+                    federation.weights[0][0] = 0
+                    federation.weights[1][0] += 10
+
+    sites = {"a": Site(1), "b": Site(1)}
+    simulate(sites, work)
+    assert sites["a"].seen == sites["b"].seen == [[0, 0], [0, 10], [1, 10], [0, 20], [0, 30], [1, 30]]
