@@ -101,8 +101,6 @@ class NameLease:
         assert self._opened is not None
         bucket, leases, lease = self._opened
         with suppress(StorageFailed, NotConnected):
-            if leases.unavailable:  # The broker may have lost the bucket.
-                await open_election_bucket(ctx)
             entry = await bucket.get(lease.key)
             if entry is None or (holder := decode(entry.value).holder) == leases.me:
                 return

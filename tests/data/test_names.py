@@ -7,11 +7,11 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Node
-from agentbus.data import Count, ListOwner, TableOwner, _ask, ask, overlap
+from agentbus.data import Count, ListOwner, TableOwner, _ask, _name_lease, ask, overlap
 from agentbus.data._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers
 from agentbus.data._owner_folder import read_records
 from agentbus.errors import AgentBusError, AgentStopped, Busy, ConfigurationError, NoResponders
-from agentbus.storage import Bucket
+from agentbus.storage.leases._leader_election import open_election_bucket
 from agentbus.testing import Simulation
 from tests.nats_server import NatsServer
 
@@ -45,7 +45,7 @@ def test_an_owner_waits_for_the_lease_of_a_killed_owner(tmp_path):
         await sim.node("north", agents=[new_owner(tmp_path, "state")])
         sim.crash("north")
         began_s = asyncio.get_running_loop().time()
-        await sim.node("north", agents=[new_owner(tmp_path, "state")])
+        await sim.node("again", agents={"north": new_owner(tmp_path, "state")})
         assert 11 < asyncio.get_running_loop().time() - began_s < 14
         assert (await ask(await sim.node("institute"), Count(), epsilon=1, to="north")).owners == ["north"]
 
@@ -57,14 +57,16 @@ def test_an_owner_that_was_cut_off_continues_unless_another_owner_has_taken_its_
     async def scenario(sim):
         node = await sim.node("institute")
         await sim.node("old", agents={"north": new_owner(tmp_path, "old")})
+        new = await sim.node("new")
         sim.partition(["old"], ["broker", "institute", "new"])
         await asyncio.sleep(20)
-        new = replaced and await sim.node("new", agents={"north": new_owner(tmp_path, "new")})
+        if replaced:
+            await new.add(new_owner(tmp_path, "new"), name="north")
         sim.heal()
         await asyncio.sleep(60)
         for number in range(1, 11):
             await ask(node, Count(), epsilon=number, to="north")
-        if new:
+        if replaced:
             await new.stop()
             await asyncio.sleep(60)
             with pytest.raises(NoResponders):  # The old owner does not stand by.
@@ -95,8 +97,7 @@ async def test_an_owner_takes_its_lease_again_on_a_broker_that_has_lost_its_stor
 
 async def has_lease(node):
     with suppress(AgentBusError):
-        if node.transport.connected and await node.transport.stream_layout("KV_default_checkpoints"):
-            return await (await Bucket.open(node.transport, "checkpoints")).get("north.owner") is not None
+        return await (await open_election_bucket(node)).get("north.owner") is not None
     return False
 
 
@@ -116,7 +117,8 @@ def test_an_owner_answers_nothing_while_it_cannot_renew_its_lease(tmp_path):
 
 @pytest.mark.slow
 async def test_without_storage_the_asker_refuses_two_owners_of_one_name(tmp_path, monkeypatch):
-    monkeypatch.setattr(_ask, "LISTEN_S", 1.0)
+    monkeypatch.setattr(_ask, "LISTEN_S", 0.5)
+    monkeypatch.setattr(_name_lease, "PROBE_S", 0.1)
     server = NatsServer(tmp_path, jetstream=False).start()
     one, two = (
         Node(

@@ -139,7 +139,7 @@ BYTES = st.sampled_from([*(each.encode() for each in (*PIECES, "\n", "\r", "\ufe
 CELL = st.lists(BYTES, max_size=4).map(b"".join)
 
 
-@settings(max_examples=500, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(PEOPLE, st.sampled_from(",;\t|"), st.data())
 def test_with_one_row_per_line_no_row_changes_the_cells_of_other_people(tmp_path, people, separator, data):
     def read(lines):

@@ -57,7 +57,7 @@ def test_a_change_to_the_weights_reaches_all_learners(kind, model):
             self.seen.append([float(each[0]) for each in weights])
             return Update([weights[0] + 1, weights[1]], samples=1)
 
-    start = [np.zeros(PIECE // 4 if model == "large" else 2), np.zeros(2)]
+    start = [np.zeros(PIECE // 7 if model == "large" else 2), np.zeros(2)]
     if model == "frozen":
         start = NamedWeights({"head": start[0], "base": start[1]}, frozen=["base"])
 

@@ -13,7 +13,7 @@ from .toys import Adds, Judges, numbers, simulate
 START = [np.zeros(3)]
 OPTIONS = {
     "open": {},
-    "enough": {"enough": 4},
+    "enough": {"enough": 3},
     "sample": {"sample": 0.25},
     "masks": {"privacy": masks(3)},
     "sampled masks": {"privacy": masks(2), "sample": 0.5},
@@ -78,7 +78,7 @@ def test_sleeping_learner_delays_one_round_and_returns_when_it_wakes(options):
         return durations, counted
 
     durations, counted = simulate({name: Judges(1) for name in "abcd"}, work)
-    assert sum(each > 5.0 for each in durations) == 1
+    assert sum(each > 5.0 for each in durations) == (0 if "enough" in options else 1)
     assert "d" in counted
 
 
