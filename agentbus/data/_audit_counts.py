@@ -47,8 +47,9 @@ class AuditCounts:
                 known = asker in self._askers or any(each["asker"] == asker for each in same)
                 asker, about = asker if known else OTHERS, {}
             key, time = _key(kind, asker, about), iso_time(now_s)
-            before = self._counts.get(key) or {"kind": kind, "asker": asker, "about": about, "count": 0, "first": time}
-            counts = self._counts | {key: before | {"count": before["count"] + 1, "time": time}}
+            entry: Record = dict(self._counts.get(key, {}), kind=kind, asker=asker, about=about, time=time)
+            entry.setdefault("first", time)
+            counts = self._counts | {key: entry | {"count": entry.get("count", 0) + 1}}
             try:
                 path = self._folder / COUNTS
                 replace_file(path, json.dumps(list(counts.values())).encode(), temporary=f"{path}.new")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 import io
 import os
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -24,6 +24,8 @@ from ..tables._table_reader import LOOKED_AT, MAX_LINE
 FORMAT_SETTINGS = ("encoding", "header", "missing", "one_row_per_line")
 EXAMPLES = 3
 _GUESS = "cp1252"
+_WINDOWS = {byte: bytes([byte]).decode(_GUESS, "ignore") or chr(byte) for byte in range(0x80, 0xA0)}
+"""Turns Latin-1 into Windows-1252. The five bytes that Windows-1252 lacks stay, so that a guess never fails."""
 _SET_ENCODING = 'Set `encoding`, such as "cp1250", "cp1251" or "cp932", or save the file as UTF-8'
 _SET_HEADER = "Set `header` to the number of the header's line"
 
@@ -175,10 +177,10 @@ class CsvFile:
         table, wanted = self.table, self._wanted
         if not wanted or all(map(str.isdecimal, wanted)):
             return None
-        header = list(filter(None, map(folded, table.header)))
+        header = [folded(cell) for cell in table.header if cell]
         for number, line in enumerate(self._first[table.header_end :], table.header_end + 1):
             found = table.header_in([line], wanted)
-            if found is not None and list(filter(None, map(folded, found[1]))) != header:
+            if found is not None and [folded(cell) for cell in found[1] if cell] != header:
                 return number
         return None
 
@@ -193,21 +195,18 @@ class CsvFile:
     def _decoded(self, text: TextIO, wide: bool) -> Iterator[str]:
         """Decode each line on its own, so that the bytes of one row do not change how other rows are read."""
         for number, line in enumerate(iter(partial(text.readline, MAX_LINE + 1), ""), 1):
-            if not wide:
-                encodings = ("utf-8", _GUESS) if self._guessed else (self._encoding.removesuffix("-sig"),)
-                if (line := _decode(line.encode("latin-1"), encodings)) is None:
-                    remedy = "" if self._guessed else f". {_SET_ENCODING}"  # `doubts` has the remedy for a guess
-                    raise BadInput(f"{self.name}, line {number} is not valid text in {encodings[-1]}{remedy}")
-            yield line.removeprefix("\ufeff") if number == 1 else line
+            decoded = line if wide else self._decode(line, number)
+            yield decoded.removeprefix("\ufeff") if number == 1 else decoded
 
-
-def _decode(line: bytes, encodings: Iterable[str]) -> str | None:
-    for encoding in encodings:
+    def _decode(self, latin: str, number: int) -> str:
         try:
-            return line.decode(encoding)
+            return latin.encode("latin-1").decode("utf-8" if self._guessed else self._encoding.removesuffix("-sig"))
         except UnicodeError:
-            continue
-    return None
+            if self._guessed:
+                return latin.translate(_WINDOWS)
+            raise BadInput(
+                f"{self.name}, line {number} is not valid text in {self._encoding}. {_SET_ENCODING}"
+            ) from None
 
 
 def _encoding(file: BinaryIO, name: str, given: str | None) -> str:

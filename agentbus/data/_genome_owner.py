@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
-from .._validation import count, listed, shown, text
+from .._validation import count, shown, text
 from ..agents._agent import Agent, kept
 from ..agents._decorators import on_start, rpc
 from ..agents._handler_context import Context
@@ -104,12 +105,13 @@ def needs_check(allele: Allele, assembly: str) -> bool:
     return allele.has_wildcard or (bool(known) and allele.chromosome not in known)
 
 
-def _paths(given: object) -> list[Path]:
-    found = [given] if isinstance(given, str | os.PathLike) else listed(given) or []
-    paths = [Path(each) for each in found if isinstance(each, str | os.PathLike)]  # pyright: ignore[reportUnknownArgumentType]
-    if not paths or len(paths) < len(found):  # pyright: ignore[reportUnknownArgumentType]
-        raise ConfigurationError(f"file={shown(given)} is invalid. Give the path of a VCF file, or a list of paths")
-    return paths
+def _paths(given: Any) -> list[Path]:
+    with suppress(TypeError):  # It is not a single path.
+        return [Path(given)]
+    with suppress(TypeError):
+        if paths := [Path(each) for each in given]:
+            return paths
+    raise ConfigurationError(f"file={shown(given)} is invalid. Give the path of a VCF file, or a list of paths")
 
 
 def _folder(cache: str | os.PathLike[str] | None) -> Path:

@@ -181,7 +181,7 @@ class TableOwner(BudgetOwner):
     def _answer(self, query: TableQuery, millionths: int, asker: str, owner: str, now_s: float) -> Record:
         """Check, compute, record and charge in one thread, so that a cancellation cannot separate these steps."""
         key = (str(query), millionths, self._fingerprint)
-        about = dict(zip(("question", "millionths", "terms"), key, strict=True))
+        about: Record = {"question": key[0], "millionths": millionths, "terms": self._fingerprint}
         with self._folder.lock:
             if key in self._answers:
                 self._counts.add("repeat", asker, now_s, about)

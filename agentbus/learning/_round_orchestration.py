@@ -127,7 +127,7 @@ class Participants:
         enough, grace_s, deadline_s = settings.terms
         ends_s = self._loop.time() + deadline_s
         failed: dict[str, str] = {}
-        refusals: dict[str, str] = {}
+        faults: dict[str, tuple[str, str]] = {}  # the outcome and detail of each learner whose update was unusable
         names: list[str] | None = None
         extensions = EXTENSIONS
         while True:
@@ -142,19 +142,19 @@ class Participants:
                 return found
             names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
             failed |= {name: why for name, why in found.left_out.items() if why}
-            refusals |= {name: found.details.get(name, why) for name, why in found.left_out.items() if why == REFUSED}
+            for name, why in found.left_out.items():
+                if why not in ("", LATE, DIED):
+                    faults[name] = why, found.details.get(name, why)
             others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.least
             if extensions and news and (others or self._was_lost(news)):
                 ends_s, extensions = self._loop.time() + deadline_s, extensions - 1
             ends_s = max(ends_s, roster.no_link_s + deadline_s)
             hopeless = set(roster.awake) <= failed.keys() and not {LATE, DIED} & set(failed.values())
             if hopeless or found.vector is not None or self._loop.time() >= ends_s:
-                for (
-                    name,
-                    detail,
-                ) in refusals.items():  # the deadline has only cut a failing learner's last attempt short
+                # The deadline may have cut a failing learner's last attempt short.
+                for name, cause in faults.items():
                     if found.outcomes.get(name) == LATE:
-                        found.outcomes[name], found.details[name] = REFUSED, detail
+                        found.outcomes[name], found.details[name] = cause
                 longer = ": raise deadline_s if they need longer" if LATE in found.left_out.values() else ""
                 raise TooFewReplies(f"round {number} of federation {settings.name!r}: {found.why}{longer}")
             if not others:

@@ -133,7 +133,8 @@ class Table:
     def _single_lines(self) -> Iterator[tuple[int, list[str]]]:
         for number, line in enumerate(self._rest, self.header_end + 1):
             try:
-                yield number, next(csv.reader([line], delimiter=self.separator, strict=True, skipinitialspace=True), [])
+                for cells in csv.reader([line], delimiter=self.separator, strict=True, skipinitialspace=True):
+                    yield number, cells
             except csv.Error as error:
                 raise BadInput(
                     f"{self.name}, line {number}: {error}. With `one_row_per_line`, each quoted cell must end in its "

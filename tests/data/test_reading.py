@@ -30,7 +30,9 @@ def entries(folder, content, encoding=None, header=None, missing=None, one_row_p
     return found, " ".join(summary.warnings)
 
 
-@pytest.mark.parametrize(("encoding", "name"), [("cp1250", "Młyn Łódź"), ("cp1251", "Москва"), ("shift_jis", "表参道")])
+@pytest.mark.parametrize(
+    ("encoding", "name"), [("cp1250", "Młyn Łódź"), ("cp1251", "Москва"), ("shift_jis", "表参道ポート")]
+)
 def test_another_encoding_is_read_with_the_setting_and_causes_a_warning_without(tmp_path, encoding, name):
     content = f"nr;id\r\n1;{name}\r\n".encode(encoding)
     assert entries(tmp_path, content, encoding) == ([name], "")
@@ -43,7 +45,6 @@ def test_another_encoding_is_read_with_the_setting_and_causes_a_warning_without(
 @pytest.mark.parametrize(
     ("content", "encoding", "cause"),
     [
-        ("id\nポー\n".encode("shift_jis"), None, "line 2 is not valid text in cp1252.*Set `encoding`"),
         (b"id\n\xff\n", "utf-8", "line 2 is not valid text in utf-8"),
         ("id\nä\n".encode("utf-8-sig"), "cp1250", "byte order mark"),
         ("id\n".encode("utf-16") + b"a", None, "not valid text in utf-16"),

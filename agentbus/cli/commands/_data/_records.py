@@ -39,7 +39,7 @@ def _counts(folder: str, records: list[Record]) -> list[Record]:
     counts = read_counts(folder)
     for each in counts:
         about = each.pop("about")
-        source = stored.get(tuple(map(about.get, keys)), about)
+        source: Record = stored.get(tuple(map(about.get, keys))) or about
         each.update({name: source[name] for name in (*shown, "reason") if name in source})
     return counts
 
