@@ -86,6 +86,7 @@ nav:
           - guides/gossip.md
           - guides/learning.md
           - guides/private-data.md
+          - guides/private-files.md
           - guides/genomes.md
       - Markets:
           - guides/economics.md
