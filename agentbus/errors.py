@@ -348,10 +348,16 @@ class Refused(RequestFailed):
     """The agent understood the request and declined it.
 
     Remedy:
-        The error message contains the agent's reason. The same request will be declined again.
+        The error message contains the agent's reason. The same request will be declined again, unless `retryable` is
+        true.
+
+    Attributes:
+        reason: Why a seller of `agentbus.hire` refused, such as ``"expired"`` or ``"unpaid"``. The guide to paid
+            services lists the values. It is empty if the agent gave no reason.
     """
 
     code = 403
+    reason: str = ""
 
 
 class EscrowRefused(Refused):
@@ -365,12 +371,14 @@ class EscrowRefused(Refused):
     Attributes:
         reason: The cause, as a value of `agentbus.market.Reason`.
         results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
+        unchecked: For `agentbus.hire.compute`, the results that only one provider has delivered, by the chunk's index.
     """
 
     def __init__(self, text: str = "", *, reason: str = "") -> None:
         super().__init__(text)
         self.reason = reason
         self.results: dict[int, bytes] = {}
+        self.unchecked: dict[int, bytes] = {}
 
 
 class UnknownTab(Refused):
@@ -381,6 +389,8 @@ class UnknownTab(Refused):
     Remedy:
         Open a new tab. `agentbus.hire.hire` does this automatically.
     """
+
+    reason = "unknown tab"
 
 
 class BudgetExceeded(Refused):
@@ -394,13 +404,16 @@ class BudgetExceeded(Refused):
 
     Attributes:
         results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
+        unchecked: For `agentbus.hire.compute`, the results that only one provider has delivered, by the chunk's index.
     """
 
     code = 402
+    reason = "limit"
 
     def __init__(self, *args: object, results: Mapping[int, bytes] | None = None) -> None:
         super().__init__(*args)
         self.results = dict(results or {})
+        self.unchecked: dict[int, bytes] = {}
 
 
 class HandlerFailed(RequestFailed):
@@ -526,6 +539,7 @@ class AllFailed(RequestFailed):
     Attributes:
         failures: The error of each winner by agent name, in the order of the awards.
         results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
+        unchecked: For `agentbus.hire.compute`, the results that only one provider has delivered, by the chunk's index.
     """
 
     retryable = True
@@ -534,6 +548,7 @@ class AllFailed(RequestFailed):
         super().__init__(text)
         self.failures = dict(failures or {})
         self.results: dict[int, bytes] = {}
+        self.unchecked: dict[int, bytes] = {}
 
 
 class PayloadTooLarge(AgentBusError, ValueError):
@@ -789,6 +804,17 @@ FINER: Mapping[str, type[AgentBusError]] = {
 So that older nodes understand them, they are sent as their base class in `TRAVELLING`, with their own name as
 `error_type`.
 """
+TAB_REASONS: Mapping[str, str] = {
+    "TabMissing": "no tab",
+    "TabExpired": "expired",
+    "TabUnpaid": "unpaid",
+    "TabTooLarge": "too large",
+    "TabNewPrice": "new price",
+    "TabBadTerms": "terms",
+    "TabCallLeft": "left",
+    "TabSettled": "settled",
+}
+"""The `reason` of a seller's `Refused`, by the `error_type` under which it is sent."""
 
 
 def revive(kind: str, text: str, error_type: str) -> AgentBusError:
@@ -799,4 +825,7 @@ def revive(kind: str, text: str, error_type: str) -> AgentBusError:
     if known is HandlerFailed:
         return HandlerFailed(text, error_type=error_type or kind.replace("HandlerFailed", ""))
     finer = FINER.get(error_type, known)
-    return finer(text) if issubclass(finer, known) else known(text)
+    error = finer(text) if issubclass(finer, known) else known(text)
+    if type(error) is Refused:
+        error.reason = TAB_REASONS.get(error_type, "")
+    return error

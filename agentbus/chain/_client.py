@@ -1,7 +1,9 @@
 """`Chain`, which reads contracts and sends transactions.
 
-A transaction is signed once. If its outcome is unknown, the same bytes are sent again, and they are sent before any
-later transaction. The chain runs them at most once, because they contain the account's nonce.
+A transaction gets its nonce once. If its outcome is unknown, it is sent again, and before any later transaction. If it
+is stuck, it is signed again with a higher fee. The chain runs at most one of these versions, because of the nonce.
+
+The key is locked only until the chain has received a transaction, so many transactions can wait for the same block.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ import asyncio
 import json
 import os
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from importlib.resources import files
 from itertools import count
@@ -32,6 +34,10 @@ MAX_GAS = 700_000
 """More gas than any transaction of these contracts needs."""
 RESEND_S = 5.0
 """Seconds after which a transaction that is in no block is sent again."""
+STUCK_S = 15.0
+"""Seconds after which a transaction that is in no block gets a higher fee."""
+SEARCH_FAILURES = 8
+"""The failures in a row after which a search for events gives up on an unavailable endpoint."""
 
 
 @cache
@@ -49,19 +55,37 @@ def check_seconds(name: str, given: object) -> float:
     return seconds
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class SignedTransaction:
     """A transaction whose outcome is not known yet.
 
     Attributes:
         call: Its receiver, data and value.
+        fields: All that is signed in the latest version.
+        max_price: The most wei for each unit of gas that any version may offer.
+        signed_s: When the latest version was signed.
+        hashes: The hashes of all versions.
         offered: Whether the chain may have received it.
+        received: Whether the chain has reported that it has the transaction.
+        awaited: Whether a task waits for it. Otherwise later transactions send it again.
+        refusal: The chain's answer to the latest attempt, if the chain has no version of the transaction.
     """
 
     call: dict[str, Any]
-    raw: bytes
-    hash: bytes
+    fields: dict[str, Any]
+    max_price: int
+    signed_s: float = 0.0
+    resend_s: float = -inf
+    raw: bytes = b""
+    hashes: list[bytes] = field(default_factory=list[bytes])
     offered: bool = False
+    received: bool = False
+    awaited: bool = True
+    refusal: ChainFailed | None = None
+
+
+def _price(fees: dict[str, Any]) -> int:
+    return fees.get("maxFeePerGas", fees.get("gasPrice", 0))
 
 
 class Web3Provider(Protocol):
@@ -81,6 +105,8 @@ class Chain:
             reports, and expects that id from then on.
         confirmations: The number of blocks that must confirm a transaction, including the block that contains it.
         timeout_s: How long to wait for a transaction to be confirmed.
+        max_fee_factor: A transaction that is in no block after 15 s gets a higher fee, again and again, up to this
+            multiple of its first fee cap. With 1, fees are never raised.
 
     Raises:
         ConfigurationError: An argument or the key file is invalid, or the extra ``chain`` is not installed.
@@ -94,6 +120,7 @@ class Chain:
         chain_id: int | None = None,
         confirmations: int = 1,
         timeout_s: float = 120.0,
+        max_fee_factor: int = 8,
     ) -> None:
         try:
             from ._account_key import AccountKey
@@ -103,11 +130,12 @@ class Chain:
             raise ConfigurationError(text) from None
         self.timeout_s = check_seconds("timeout_s", timeout_s)
         self.confirmations = check_amount("confirmations", confirmations, 1)
+        self.max_fee_factor = check_amount("max_fee_factor", max_fee_factor, 1)
         self._id = None if chain_id is None else check_amount("chain_id", chain_id, 1)
         self._rpc = JsonRpc(url)
         self._eth = self._rpc.web3.eth
         self._account = None if key is None else AccountKey(key)
-        self._pending: SignedTransaction | None = None
+        self._pending: list[SignedTransaction] = []
 
     @property
     def address(self) -> str:
@@ -176,100 +204,139 @@ class Chain:
 
     # -- transactions ----------------------------------------------------------------------------------------------
 
-    async def _send(self, call: dict[str, Any]) -> Any:
-        """Run a transaction, and return its receipt."""
-        async with self._key.exclusive(self.timeout_s):
-            receipt = None
-            if (earlier := self._pending) is not None:
-                receipt = await self._finish_earlier(earlier, call)
-            if receipt is None:
-                self._pending = await self._sign(call)
-                receipt = await self._finish(self._pending)
-        if not receipt["status"]:
+    async def _send(self, call: dict[str, Any], *, wait: bool = True) -> Any:
+        """Run a transaction, and return its receipt. Without `wait`, return as soon as the chain has received it."""
+        transaction = next((each for each in self._pending if each.call == call and not each.awaited), None)
+        try:
+            if transaction is None:
+                fields = await self._prepare(call)
+                async with self._key.exclusive(self.timeout_s):
+                    transaction = await self._number(call, fields)
+                    await self._finish(transaction, wait=False)
+            transaction.awaited = True
+            receipt = await self._finish(transaction, wait=wait)
+        finally:
+            if transaction is not None:
+                transaction.awaited = False
+        if wait and not receipt["status"]:
             raise ChainFailed(
                 f"transaction 0x{bytes(receipt['transactionHash']).hex()} was reverted, so only its fee was paid. "
                 "Check whether another process uses the same key"
             )
         return receipt
 
-    async def _finish_earlier(self, earlier: SignedTransaction, call: dict[str, Any]) -> Any:
-        """Finish a transaction whose sender has stopped waiting. Return its receipt if `call` repeats it."""
-        try:
-            receipt = await self._finish(earlier)
-        except ChainUnavailable:
-            raise
-        except ChainFailed:
-            return None
-        return receipt if earlier.call == call else None
-
-    async def _sign(self, call: dict[str, Any]) -> SignedTransaction:
+    async def _fees(self) -> dict[str, int]:
+        """Return the current fees. The cap leaves room for the base fee to double."""
         ask, eth = self._rpc.ask, self._eth
-        chain_id = await self.id()
-        await self._check_coins(call["value"])
-        # The bytes are never signed again, so the fee cap leaves room for the base fee to double.
-        if (base := (await ask(eth.get_block("latest"))).get("baseFeePerGas")) is None:
-            fees = {"gasPrice": (price := await ask(eth.gas_price))}
-        else:
-            tip = max(0, await ask(eth.gas_price) - base)
-            fees = {"maxFeePerGas": (price := 2 * base + tip), "maxPriorityFeePerGas": tip}
+        base, price = (await ask(eth.get_block("latest"))).get("baseFeePerGas"), await ask(eth.gas_price)
+        if base is None:
+            return {"gasPrice": price}
+        return {"maxFeePerGas": 2 * base + (tip := max(0, price - base)), "maxPriorityFeePerGas": tip}
+
+    async def _prepare(self, call: dict[str, Any]) -> dict[str, Any]:
+        """Return all fields of a transaction except its nonce."""
+        chain_id, fees = await self.id(), await self._fees()
         try:
-            gas = call.get("gas") or await ask(eth.estimate_gas({**call, "from": self.address})) * 5 // 4
+            gas = (
+                call.get("gas") or await self._rpc.ask(self._eth.estimate_gas({**call, "from": self.address})) * 5 // 4
+            )
         except ChainUnavailable:
             raise
-        except ChainFailed:  # Some endpoints refuse an estimate if the account cannot pay the fee.
-            await self._check_coins(call["value"] + MAX_GAS * price)
+        except ChainFailed:  # Some endpoints refuse an estimate if the account cannot pay.
+            await self._check_coins(call["value"] + MAX_GAS * _price(fees))
             raise
-        await self._check_coins(call["value"] + gas * price)
-        nonce = await ask(eth.get_transaction_count(self.address, "pending"))
-        raw = self._key.sign_transaction({**call, **fees, "gas": gas, "nonce": nonce, "chainId": chain_id})
-        return SignedTransaction(call, raw, self._rpc.web3.keccak(raw))
+        await self._check_coins(call["value"] + gas * _price(fees))
+        return {**call, **fees, "gas": gas, "chainId": chain_id}
 
-    async def _finish(self, transaction: SignedTransaction) -> Any:
+    async def _number(self, call: dict[str, Any], fields: dict[str, Any]) -> SignedTransaction:
+        """Sign a transaction with the first free nonce. The key must be locked."""
+        await self._advance_abandoned(inf, at_once=True)
+        nonce = await self._rpc.ask(self._eth.get_transaction_count(self.address, "pending"))
+        while any(each.fields["nonce"] == nonce for each in self._pending):
+            nonce += 1
+        transaction = SignedTransaction(call, {**fields, "nonce": nonce}, self.max_fee_factor * _price(fields))
+        self._sign(transaction)
+        self._pending.append(transaction)
+        return transaction
+
+    def _sign(self, transaction: SignedTransaction) -> None:
+        transaction.raw, transaction.signed_s = self._key.sign_transaction(transaction.fields), time.monotonic()
+        transaction.hashes.append(self._rpc.web3.keccak(transaction.raw))
+
+    async def _finish(self, transaction: SignedTransaction, *, wait: bool) -> Any:
         """Send a transaction until it counts. It stays pending only if this is cancelled or ends without an outcome."""
         now = asyncio.get_running_loop().time
-        deadline, resend_at, steps = now() + self.timeout_s, now(), count()
-        refusal: ChainFailed | None = None
-        while True:
-            why = "the fee may be too low, or the chain makes no blocks"
+        deadline, steps = now() + self.timeout_s, count()
+        while wait or not transaction.received:
+            why, first = "the fee may be too low, or the chain makes no blocks", not transaction.offered
             try:
-                receipt = await self._receipt(transaction) if transaction.offered else None
-                if receipt is None and now() >= resend_at:
-                    first, transaction.offered, resend_at = not transaction.offered, True, now() + RESEND_S
-                    refusal = await self._offer(transaction)
-                    if refusal is not None and first:
-                        break
-                    receipt = await self._receipt(transaction)
-                if receipt is not None:
-                    refusal = None
-                    if await self._confirmed_block() >= receipt["blockNumber"]:
-                        self._pending = None
-                        return receipt
+                receipt = await self._advance(transaction)
+                if transaction.received and not wait:
+                    break
+                if receipt is not None and await self._confirmed_block() >= receipt["blockNumber"]:
+                    self._pending.remove(transaction)
+                    return receipt
+                await self._advance_abandoned(transaction.fields["nonce"])
             except ChainFailed as error:
-                why, refusal = str(error), None
+                why, transaction.refusal = str(error), None
+            if transaction.refusal is not None and (first or now() >= deadline):
+                self._pending.remove(transaction)
+                raise transaction.refusal
             if now() >= deadline:
-                break
-            await asyncio.sleep(backoff_s(next(steps), 0.05, 2.0))
-        if refusal is not None:
-            self._pending = None
-            raise refusal
-        raise ChainUnavailable(
-            f"transaction 0x{bytes(transaction.hash).hex()} was not confirmed within {self.timeout_s:g} s: {why}. It "
-            "may still run, and is sent again before the next transaction"
-        )
+                raise ChainUnavailable(
+                    f"transaction 0x{bytes(transaction.hashes[-1]).hex()} was not confirmed within {self.timeout_s:g} "
+                    f"s: {why}. It may still run, and is sent again before the next transaction"
+                )
+            await asyncio.sleep(backoff_s(next(steps), 0.05, 1.0))
+        return None
+
+    async def _advance_abandoned(self, below: float, *, at_once: bool = False) -> None:
+        """Send the transactions again whose senders have stopped waiting, because they hold up all later nonces."""
+        for earlier in list(self._pending):
+            if not earlier.awaited and earlier.fields["nonce"] < below and not (at_once and earlier.received):
+                earlier.resend_s = -inf if at_once else earlier.resend_s
+                ended = await self._advance(earlier) is not None or earlier.refusal is not None
+                if ended and not earlier.awaited and earlier in self._pending:
+                    self._pending.remove(earlier)
+
+    async def _advance(self, transaction: SignedTransaction) -> Any:
+        """Return a transaction's receipt. If there is none, send the transaction when that is due."""
+        for each in reversed(transaction.hashes if transaction.offered else []):
+            if (receipt := await self._rpc.find(self._eth.get_transaction_receipt(each))) is not None:
+                transaction.received, transaction.refusal = True, None
+                return receipt
+        if time.monotonic() >= transaction.resend_s:
+            transaction.offered, transaction.resend_s = True, time.monotonic() + RESEND_S
+            if transaction.received and time.monotonic() >= transaction.signed_s + STUCK_S:
+                await self._raise_fee(transaction)
+            transaction.refusal = await self._offer(transaction)
+            transaction.received = transaction.received or transaction.refusal is None
+        return None
+
+    async def _raise_fee(self, transaction: SignedTransaction) -> None:
+        """Sign a version with the current fees, or with a quarter more than before if that is higher."""
+        fields, most = transaction.fields, transaction.max_price
+        if most <= _price(fields) * 11 // 10:  # Chains accept a replacement only if it offers a tenth more.
+            return
+        current = await self._fees()
+        names = fields.keys() & {"gasPrice", "maxFeePerGas", "maxPriorityFeePerGas"}
+        fees = {name: min(most, max(current.get(name, 0), fields[name] * 5 // 4 + 1)) for name in names}
+        if await self.balance() >= fields["value"] + fields["gas"] * _price(fees):
+            fields.update(fees)
+            self._sign(transaction)
 
     async def _offer(self, transaction: SignedTransaction) -> ChainFailed | None:
-        """Send the bytes, and return the chain's refusal. A refusal of bytes that the chain already has is ignored."""
+        """Send the bytes, and return the chain's refusal. A refusal is ignored if the chain has any version."""
         try:
             await self._rpc.ask(self._eth.send_raw_transaction(transaction.raw))
         except ChainUnavailable:
             raise
         except ChainFailed as refusal:
-            if await self._rpc.find(self._eth.get_transaction(transaction.hash)) is None:
-                return refusal
+            for each in transaction.hashes:
+                if await self._rpc.find(self._eth.get_transaction(each)) is not None:
+                    return None
+            return refusal
         return None
-
-    async def _receipt(self, transaction: SignedTransaction) -> Any:
-        return await self._rpc.find(self._eth.get_transaction_receipt(transaction.hash))
 
     async def _confirmed_block(self) -> int:
         return max(0, await self._rpc.ask(self._eth.block_number) - self.confirmations + 1)
@@ -304,11 +371,11 @@ class DeployedContract:
         block = await self.chain._confirmed_block() if confirmed else "latest"
         return await self.chain._rpc.ask(self._contract.functions[function](*arguments).call(block_identifier=block))
 
-    async def send(self, function: str, *arguments: object, value: int = 0, gas: int = 0) -> Any:
+    async def send(self, function: str, *arguments: object, value: int = 0, gas: int = 0, wait: bool = True) -> Any:
         """Run a function in a transaction, and return the receipt. Without `gas`, the endpoint tries the call first."""
         data = self._contract.encode_abi(function, arguments)
         return await self.chain._send(
-            {"to": self.address, "data": data, "value": value, **({"gas": gas} if gas else {})}
+            {"to": self.address, "data": data, "value": value, **({"gas": gas} if gas else {})}, wait=wait
         )
 
     async def events(self, topics: list[bytes], first: int) -> list[bytes]:
@@ -317,14 +384,21 @@ class DeployedContract:
         last: int = await ask(eth.block_number)
         found: list[bytes] = []
         span, wanted = last - first + 1, {"address": self.address, "topics": [f"0x{each.hex()}" for each in topics]}
+        widest, failures = span, 0
         while first <= last:
             try:
                 logs = await ask(eth.get_logs({**wanted, "fromBlock": first, "toBlock": min(last, first + span - 1)}))
+            except ChainUnavailable:
+                if (failures := failures + 1) == SEARCH_FAILURES:
+                    raise
+                span = span if failures == 1 else max(1, span // 8)  # A large range may also cause a timeout.
+                await asyncio.sleep(backoff_s(failures - 1, 0.1, 2.0))
+                continue
             except ChainFailed:
                 if span == 1:
                     raise
-                span = max(1, span // 4)  # Public endpoints limit the range, and each reports that in its own way.
+                span = widest = max(1, span // 4)  # Public endpoints limit the range, each with its own error.
                 continue
             found += [bytes(log["data"]) for log in logs]
-            first += span
+            first, span, failures = first + span, min(widest, 2 * span), 0
         return found

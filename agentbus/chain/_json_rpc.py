@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from contextlib import suppress
 from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 
+from .._backoff import backoff_s
 from ..errors import AgentBusError, ChainFailed, ChainUnavailable, ConfigurationError
 from ._libraries import AsyncBaseProvider, AsyncJSONBaseProvider, AsyncWeb3, TransactionNotFound, Web3RPCError, aiohttp
 
@@ -16,6 +18,8 @@ REQUEST_S = 20.0
 """The time limit of one request."""
 LIMIT_EXCEEDED = -32005
 """The error code of a rate limit (EIP-1474)."""
+RATE_RETRIES = 5
+"""How often a request is repeated after it has met a rate limit. The pauses take eight seconds in all."""
 
 
 class JsonRpc:
@@ -68,6 +72,11 @@ class JsonRpc:
         return await self.ask(found())
 
 
+class _RateLimited(ChainUnavailable):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"the chain at {name} limits the rate of requests. Try again later, or use another endpoint")
+
+
 class _HttpProvider(AsyncJSONBaseProvider):
     """Uses one connection for each request, so that a `Chain` belongs to no event loop and needs no closing."""
 
@@ -77,6 +86,13 @@ class _HttpProvider(AsyncJSONBaseProvider):
         self._name = name
 
     async def make_request(self, method: Any, params: Any) -> Any:
+        for step in range(RATE_RETRIES):
+            with suppress(_RateLimited):
+                return await self._post(method, params)
+            await asyncio.sleep(backoff_s(step, 0.25))
+        return await self._post(method, params)
+
+    async def _post(self, method: Any, params: Any) -> Any:
         body, headers = self.encode_rpc_request(method, params), {"Content-Type": "application/json"}
         try:
             async with aiohttp.ClientSession() as session, session.post(self._url, data=body, headers=headers) as reply:
@@ -84,7 +100,9 @@ class _HttpProvider(AsyncJSONBaseProvider):
         except aiohttp.ClientError as error:  # The text of some of these errors includes the URL.
             why = str(error) if isinstance(error, aiohttp.ClientConnectorError) else type(error).__name__
             raise _unavailable(self._name, why) from None
-        if status == 429 or status >= 500:
+        if status == 429:
+            raise _RateLimited(self._name)
+        if status >= 500:
             raise _unavailable(self._name, f"HTTP status {status}")
         try:
             response: Any = self.decode_rpc_response(content)
@@ -92,7 +110,11 @@ class _HttpProvider(AsyncJSONBaseProvider):
             response = None
         if not isinstance(response, dict) or "jsonrpc" not in response:
             raise _unavailable(self._name, f"the answer, with HTTP status {status}, is not JSON-RPC")
-        result = cast("dict[str, Any]", response).get("result")
+        result, error = (cast("dict[str, Any]", response).get(name) for name in ("result", "error"))
+        # In a search for events, the same code may mean that the range is too large.
+        code = cast("dict[str, Any]", error).get("code") if isinstance(error, dict) else None
+        if code == LIMIT_EXCEEDED and method != "eth_getLogs":
+            raise _RateLimited(self._name)
         if isinstance(result, dict):  # Proof-of-authority chains put signatures here, and web3.py refuses their length.
             cast("dict[str, Any]", result).pop("extraData", None)
         return cast("Any", response)

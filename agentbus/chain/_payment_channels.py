@@ -45,8 +45,8 @@ class TabsContract(DeployedContract):
     async def open(self, tab: str, seller: str, amount: int, lasts_s: int) -> None:
         await self.send("open", _id(tab), seller, lasts_s, value=amount)
 
-    async def collect(self, name: bytes, total: int, signature: bytes) -> None:
-        await self.send("collect", name, total, 27 + signature[64], signature[:32], signature[32:64])
+    async def collect(self, name: bytes, total: int, signature: bytes, *, wait: bool = True) -> None:
+        await self.send("collect", name, total, 27 + signature[64], signature[:32], signature[32:64], wait=wait)
 
     async def names(self, buyer: str) -> list[bytes]:
         """Return the names of all tabs that a buyer has opened."""

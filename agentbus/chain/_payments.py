@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from itertools import count
 from math import ceil
 from pathlib import Path
@@ -11,19 +15,21 @@ from pathlib import Path
 from .._backoff import backoff_s
 from ..agents._handler_context import Context
 from ..agents._request_and_gather import Speaker
-from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, ConfigurationError, Refused, said
-from ..hire import Payee, Payment, TabTerms
+from ..errors import Busy, ChainFailed, ChainUnavailable, ConfigurationError, UnknownTab, said
+from ..hire import Listing, Payee, Payment, TabTerms
 from ..hire._model import check_amount
+from ..hire._refusals import refused
 from ._client import Chain, check_seconds
-from ._payment_channels import RELEASE_GAS, ChannelState, TabsContract
-from ._signed_totals import SignedTotals
+from ._payment_channels import ChannelState, TabsContract
+from ._settlement import Settlement
+from ._signed_totals import SignedTotals, TabRecord
 
 # pyright: reportPrivateUsage=false
 
 MARGIN_S = (120.0, 3600.0)
 """The seller reserves a quarter of a tab's remaining time for collecting, within these limits."""
 SETTLE_S = 30.0
-"""Seconds that the seller reserves in addition for each of its other tabs, because it settles them one at a time."""
+"""Seconds that the seller reserves in addition for each of its other tabs, in case blocks are full."""
 SETTLE_GAS = 200_000
 """The gas that the seller must be able to pay for each tab."""
 LAG_S = 5.0
@@ -34,14 +40,15 @@ class ChainPayments:
     """Pays for tabs in the coin of an EVM chain, through a ``tabs`` contract. See `agentbus.hire.Payments`.
 
     The buyer locks coins worth the tab's spending limit in the contract, which takes one transaction. To pay, the buyer
-    signs the total that it owes so far and sends the signature to the seller, without using the chain. At the end, the
+    signs the total that it owes so far and sends the signature to the seller, without using the chain. The total
+    counts as paid when the seller has stored and acknowledged it. At the end, the
     seller collects the newest total in one transaction, and returns the remaining coins to the buyer in a second
     transaction.
 
     Args:
         chain: A client with the buyer's or the seller's key.
         address: The contract's address. The buyer and the seller must use the same address.
-        folder: The folder in which the seller stores the newest signed total of each tab, so that it can still collect
+        folder: The folder in which the seller stores each tab and its newest signed total, so that it can still collect
             the money after a crash. The default is the path of the key file with ``.tabs`` appended. A buyer stores
             nothing.
         lasts_s: The time until a tab expires, which is the longest that the buyer's coins stay locked. It must be more
@@ -80,7 +87,7 @@ class ChainPayments:
         self._key = chain._key
         self._folder = Path(f"{self._key.path}.tabs" if folder is None else folder).absolute()
         self._chain_id = 0
-        self._totals: SignedTotals | None = None
+        self._settlement: Settlement | None = None
 
     async def _ledger(self) -> str:
         """Check the contract, and return the string on which the buyer and the seller must agree."""
@@ -95,13 +102,27 @@ class ChainPayments:
 
     # -- the buyer -------------------------------------------------------------------------------------------------
 
+    async def _check_ledger(self, seller: str, wanted: str) -> None:
+        if wanted != (ledger := await self._ledger()):
+            raise ConfigurationError(
+                f"{seller!r} is paid on {wanted!r}, not on {ledger!r}. Use the seller's chain, contract and tick_wei"
+            )
+
+    async def _propose(self, listing: Listing, limit: int) -> tuple[str, int]:
+        await self._check_ledger(listing.agent, listing.ledger)
+        await self._chain._check_coins(limit * self._tick_wei)
+        return self._key.address, self._lasts_s
+
+    async def _settled(self, tab: TabTerms) -> int | None:
+        try:
+            state = await self._contract.state(self._name(tab), confirmed=self._chain.confirmations > 1)
+        except ChainFailed:  # The caller asks again.
+            return None
+        return state.collected // self._tick_wei if state.expiry and state.amount == state.collected else None
+
     async def open(self, speaker: Speaker, tab: TabTerms) -> str:
         """See `Payments.open`. It locks coins worth the tab's spending limit in the contract."""
-        if tab.payee.ledger != (ledger := await self._ledger()):
-            raise ConfigurationError(
-                f"{tab.seller!r} is paid on {tab.payee.ledger!r}, not on {ledger!r}. Use the seller's chain, contract "
-                "and tick_wei"
-            )
+        await self._check_ledger(tab.seller, tab.payee.ledger)
         seller = self._chain._checked(tab.payee.account)
         await self._contract.open(tab.id, seller, tab.limit * self._tick_wei, self._lasts_s)
         return self._key.address
@@ -118,7 +139,7 @@ class ChainPayments:
         await self._chain._check_gas(SETTLE_GAS)
         folder = self._folder / f"{self._chain_id}-{self._contract.address}-{self._key.address}"
         try:
-            self._totals = self._totals or SignedTotals(folder)
+            self._settlement = self._settlement or Settlement(self._contract, SignedTotals(folder))
         except OSError as error:
             text = (
                 f"the totals cannot be stored in {self._folder}: {error.strerror}. Give ChainPayments another folder="
@@ -127,43 +148,75 @@ class ChainPayments:
         return Payee(ledger, self._key.address)
 
     @property
-    def _stored(self) -> SignedTotals:
-        if self._totals is None:
+    def _tabs(self) -> Settlement:
+        if self._settlement is None:
             raise ConfigurationError(
                 "this ChainPayments belongs to no running seller. Set it as the seller's `payments`"
             )
-        return self._totals
+        return self._settlement
+
+    def _check_payer(self, tab: TabTerms) -> None:
+        with suppress(ConfigurationError):
+            if self._chain._checked(tab.payer) == tab.payer:
+                return
+        raise refused("terms", f"{tab.seller!r} is paid on {tab.payee.ledger!r}. Hire it with ChainPayments")
+
+    def _check_time(self, left_s: float) -> float:
+        """Return the seconds that the seller needs to collect. Raises `Refused` if a tab has no more than that."""
+        least_s = self._reserve_s + SETTLE_S * len(self._tabs.served)
+        if left_s <= least_s:
+            text = f"the tab expires in {max(0, left_s):.0f} s, but the seller needs {least_s:g} s to collect"
+            raise refused("terms", f"{text}. Raise lasts_s of the buyer's ChainPayments")
+        return least_s
+
+    @contextmanager
+    def _own_failures(self, ctx: Context, tab: TabTerms) -> Generator[None]:
+        """Report a failure of the seller's endpoint, account or disk as the seller's own."""
+        try:
+            yield
+        except (ChainFailed, OSError) as error:
+            ctx.log.error("could not take a tab or a payment", buyer=tab.buyer, error=said(error))
+            what = "use the chain" if isinstance(error, ChainFailed) else "store the tab"
+            raise Busy(f"{tab.seller!r} cannot {what} at the moment. Try again later") from None
+
+    async def _record(self, ctx: Context, tab: TabTerms, lasts_s: int | None) -> None:
+        self._check_payer(tab)
+        with self._own_failures(ctx, tab):
+            if lasts_s is not None:
+                self._check_time(lasts_s)
+                await self._chain._check_gas(SETTLE_GAS * (len(self._tabs.served) + 1))
+            await asyncio.to_thread(self._tabs.folder.write_record, self._name(tab), _new_record(tab))
 
     async def accept(self, ctx: Context, tab: TabTerms) -> float:
         """See `Payments.accept`. It checks the tab's seller, amount and expiry on the chain."""
-        try:
-            if self._chain._checked(tab.payer) != tab.payer:
-                raise ConfigurationError("the address has no checksum")
-        except ConfigurationError:
-            raise Refused(f"{tab.seller!r} is paid on {tab.payee.ledger!r}. Hire it with ChainPayments") from None
-        try:
-            state = await self._confirmed_state(self._name(tab))
-            left_s = state.expiry - await self._chain._now()
-            await self._chain._check_gas(SETTLE_GAS * (self._stored.claimed + 1))
-        except ChainFailed as error:
-            ctx.log.error("could not accept a tab", buyer=tab.buyer, error=said(error))
-            raise Busy(f"{tab.seller!r} cannot use the chain at the moment. Try again later") from None
-        needed, least_s = tab.limit * self._tick_wei, self._reserve_s + SETTLE_S * self._stored.claimed
+        self._check_payer(tab)
+        name, folder = self._name(tab), self._tabs.folder
+        with self._own_failures(ctx, tab):
+            await self._chain._check_gas(SETTLE_GAS * (len(self._tabs.served) + 1))
+            if not folder.claim(name):
+                raise UnknownTab("the tab is being settled. Open a new tab")
+            try:
+                record = folder.record(name) or _new_record(tab)
+                if record.closed:
+                    raise UnknownTab("the tab is closed. Open a new tab")
+                work_s = await self._working_time(name, wei := tab.limit * self._tick_wei)
+                await asyncio.to_thread(folder.write_record, name, replace(record, wei=wei, until=time.time() + work_s))
+            except BaseException:
+                folder.unclaim(name)
+                raise
+        self._tabs.served.add(name)
+        return work_s
+
+    async def _working_time(self, name: bytes, wei: int) -> float:
+        state = await self._confirmed_state(name)
         if state.seller != self._key.address:
-            raise Refused(f"the contract has no such tab for the seller {self._key.address}. Open a new tab")
-        if state.collected or state.amount < needed:
-            raise Refused(f"the tab holds {state.amount - state.collected} wei, not {needed}. Lock the whole limit")
-        if left_s <= least_s:
-            raise Refused(
-                f"the tab expires in {max(0, left_s):.0f} s, but the seller needs {least_s:g} s to collect. Raise "
-                "lasts_s, and take the coins back with `agentbus chain reclaim`"
+            raise refused("terms", f"the contract has no such tab for the seller {self._key.address}. Open a new tab")
+        if state.collected or state.amount < wei:
+            raise refused(
+                "terms", f"the tab holds {state.amount - state.collected} wei, not {wei}. Lock the whole limit"
             )
-        try:
-            if not self._stored.claim(self._name(tab)):
-                raise Busy("the tab is being settled. Open a new tab")
-        except OSError as error:
-            raise Busy(f"{tab.seller!r} cannot store the tab: {error.strerror}. Try again later") from None
-        return left_s - max(least_s, min(MARGIN_S[1], left_s / 4))
+        left_s = state.expiry - await self._chain._now()
+        return left_s - max(self._check_time(left_s), min(MARGIN_S[1], left_s / 4))
 
     async def _confirmed_state(self, name: bytes) -> ChannelState:
         """Return a tab's state when its opening has enough confirmations, or an empty state if there is no such tab."""
@@ -182,72 +235,43 @@ class ChainPayments:
 
     async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
         """See `Payments.verify`. It checks the signature, and stores the total in the folder."""
-        from ._account_key import signer_of
-
-        if not counted.total < reported.total <= tab.limit:
+        if not counted.total < reported.total <= tab.limit or not self._is_signed(tab, reported):
             return counted
-        if signer_of(self._digest(tab, reported.total), reported.proof) != tab.payer:
-            return counted
+        name, wei, folder = self._name(tab), reported.total * self._tick_wei, self._tabs.folder
         try:
-            await asyncio.to_thread(
-                self._stored.write, self._name(tab), reported.total * self._tick_wei, reported.proof
-            )
-        except OSError as error:  # The total is still in memory.
+            if wei > folder.read(name)[0]:
+                await asyncio.to_thread(folder.write, name, wei, reported.proof)
+        except OSError as error:  # The total is still in memory, but is not acknowledged.
             ctx.log.error("a signed total was not stored, and a crash would lose it", error=said(error))
         return reported
 
+    def _is_signed(self, tab: TabTerms, payment: Payment) -> bool:
+        from ._account_key import signer_of
+
+        return signer_of(self._digest(tab, payment.total), payment.proof) == tab.payer
+
+    async def _confirm(self, ctx: Context, tab: TabTerms, payment: Payment, *, closed: bool) -> bool:
+        self._check_payer(tab)
+        if payment.total and not self._is_signed(tab, payment):
+            raise refused("terms", f"{tab.payer} has not signed this total. Sign with the key that opened the tab")
+        with self._own_failures(ctx, tab):
+            wei = payment.total * self._tick_wei
+            return await self._tabs.confirm(self._name(tab), tab.buyer, wei, payment.proof, closed=closed)
+
     async def close(self, ctx: Context, tab: TabTerms, counted: Payment) -> None:
         """See `Payments.close`. If the chain is unavailable, `recover` settles the tab later."""
-        name = self._name(tab)
-        try:
-            await self._settle(ctx, name, *self._stored.read(name))
-        except OSError as error:
-            ctx.log.error("the files of a settled tab were not removed", error=said(error))
-        finally:
-            self._stored.unclaim(name)
+        await self._tabs.close(ctx, self._name(tab))
 
     async def recover(self, ctx: Context) -> None:
-        """Settle the tabs that a crash or a failed `close` has left in the folder. The seller calls this every 5 s."""
-        try:
-            for name in self._stored.unclaimed():
-                if self._stored.claim(name):
-                    await self._recover(ctx, name)
-        except (ChainUnavailable, OSError) as error:
-            ctx.log.error("could not settle the tabs in the folder", error=said(error))
+        """Settle the tabs in the folder that are closed or abandoned. The seller calls this every 5 s."""
+        await self._tabs.recover(ctx)
 
-    async def _recover(self, ctx: Context, name: bytes) -> None:
-        try:
-            await self._settle(ctx, name, *self._stored.read(name))
-        except ChainUnavailable:
-            raise
-        except AgentBusError as error:  # One bad tab must not block the others.
-            ctx.log.error("could not settle a tab", tab=f"0x{name.hex()}", error=said(error))
-        finally:
-            self._stored.unclaim(name)
+    def _orphans(self, ctx: Context) -> dict[tuple[str, str], str]:
+        return {(each.buyer, each.id): each.payer for each, _ in self._tabs.orphans.values() if each.seller == ctx.me}
 
-    async def _settle(self, ctx: Context, name: bytes, total: int, signature: bytes) -> None:
-        """Collect `total` wei and release the rest. Steps that have already run are skipped."""
-        contract = self._contract
-        await contract.check()
-        state = await contract.state(name)
-        if total and not state.expiry:
-            raise ChainFailed("the chain does not have this tab. Check that the endpoint is up to date")
-        if total > state.amount:
-            ctx.log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
-        elif total > state.collected:
-            await contract.collect(name, total, signature)
-        if state.amount > max(total, state.collected):
-            await self._release(ctx, name, state.buyer)
-        self._stored.remove(name)
+    async def _stop(self, ctx: Context, paid: Sequence[TabTerms], unpaid: Sequence[TabTerms]) -> None:
+        await self._tabs.stop(ctx, map(self._name, paid), map(self._name, unpaid))
 
-    async def _release(self, ctx: Context, name: bytes, buyer: str) -> None:
-        """Return the rest. A buyer's account may run code at the seller's expense, so it gets one cheap attempt."""
-        if not await self._chain._code(buyer):
-            await self._contract.send("release", name)
-            return
-        try:
-            await self._contract.send("release", name, gas=RELEASE_GAS)
-        except ChainUnavailable:
-            raise
-        except ChainFailed as error:
-            ctx.log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=said(error))
+
+def _new_record(tab: TabTerms) -> TabRecord:
+    return TabRecord(id=tab.id, buyer=tab.buyer, seller=tab.seller, payer=tab.payer, created=time.time())

@@ -1,7 +1,8 @@
-"""The seller's folder with the newest signed total of each tab.
+"""The seller's folder with a record and the newest signed total of each tab.
 
-A tab has a lock file from its acceptance until its settlement. The process that serves the tab holds the lock. A tab
-whose lock is free was left by a crash or by a failed settlement, so any process of the seller may settle it.
+A tab has a record from before the buyer locks coins until its settlement. From its acceptance on, the process that
+serves the tab holds a lock file. A tab whose lock is free has lost its process, so any process of the seller may take
+totals for it, and settle it. Earlier releases wrote no records.
 """
 
 from __future__ import annotations
@@ -9,10 +10,31 @@ from __future__ import annotations
 import json
 import os
 import re
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from .._file_operations import open_locked, replace_file, sync_path, unlock
 from ..errors import ChainFailed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TabRecord:
+    """A tab that the seller has offered. Times are in seconds since 1970.
+
+    Attributes:
+        wei: The most that the buyer may sign. It is 0 until the seller has accepted the tab.
+        until: The end of work on an accepted tab.
+        closed: Whether the rest may be released. No higher total is acknowledged after that.
+    """
+
+    id: str
+    buyer: str
+    seller: str
+    payer: str
+    created: float
+    wei: int = 0
+    until: float = 0.0
+    closed: bool = False
 
 
 class SignedTotals:
@@ -24,16 +46,13 @@ class SignedTotals:
         probe.unlink()
         self._folder = folder
         self._locks: dict[bytes, int] = {}
-        self._newest: dict[bytes, tuple[int, bytes]] = {}  # The disk may be full.
-
-    @property
-    def claimed(self) -> int:
-        """The number of tabs that this object has claimed."""
-        return len(self._locks)
+        self._newest: dict[bytes, tuple[int, bytes]] = {}  # The totals that are not on the disk, which may be full.
 
     def unclaimed(self) -> list[bytes]:
         """Return the names of the tabs that this object has not claimed."""
-        stems = {path.stem for path in self._folder.iterdir() if re.fullmatch(r"[0-9a-f]{64}\.(lock|json)", path.name)}
+        stems = {
+            path.stem for path in self._folder.iterdir() if re.fullmatch(r"[0-9a-f]{64}\.(lock|json|tab)", path.name)
+        }
         return sorted({bytes.fromhex(stem) for stem in stems} - self._locks.keys())
 
     def claim(self, name: bytes) -> bool:
@@ -52,6 +71,21 @@ class SignedTotals:
         self._newest[name] = total, signature
         replace_file(self._path(name, "json"), json.dumps({"wei": total, "signature": signature.hex()}).encode())
         sync_path(self._folder)
+        self._newest.pop(name, None)
+
+    def is_saved(self, name: bytes) -> bool:
+        return name not in self._newest
+
+    def write_record(self, name: bytes, record: TabRecord) -> None:
+        replace_file(self._path(name, "tab"), json.dumps(asdict(record)).encode())
+        sync_path(self._folder)
+
+    def record(self, name: bytes) -> TabRecord | None:
+        """Return a tab's record, or None if it is missing or damaged."""
+        try:
+            return TabRecord(**json.loads(self._path(name, "tab").read_bytes()))
+        except (FileNotFoundError, ValueError, TypeError):
+            return None
 
     def read(self, name: bytes) -> tuple[int, bytes]:
         """Return a tab's total in wei and its signature. The total is 0 before the first payment."""
@@ -70,8 +104,8 @@ class SignedTotals:
 
     def remove(self, name: bytes) -> None:
         self._newest.pop(name, None)
-        self._path(name, "json").unlink(missing_ok=True)
-        self._path(name, "lock").unlink(missing_ok=True)
+        for suffix in ("tab", "json", "lock"):
+            self._path(name, suffix).unlink(missing_ok=True)
 
     def _path(self, name: bytes, suffix: str) -> Path:
         return self._folder / f"{name.hex()}.{suffix}"

@@ -2,27 +2,40 @@
 
 Payments run in a background task, so calls continue while the ledger commits. Only one payment is under way at a time.
 A payment whose outcome is unknown is repeated unchanged before any other.
+
+With `ChannelPayments`, signing a total pays nothing yet. The total is sent until the seller acknowledges it, or until
+the chain shows that the seller has collected it. The request to release the rest is repeated in the same way.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import count
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from .. import _upward as upward
 from .._backoff import backoff_s
 from ..agents._request_and_gather import Speaker
-from ..errors import AgentBusError
+from ..errors import AgentBusError, NoResponders, SchemaMismatch, UnknownTab
 from ..messaging._sending_port import Port
 from ..messaging._serialization import Cause
 from ..peers import PeerView
-from ._codec import TabUpdate
+from ._codec import ConfirmTab, TabConfirmed, TabUpdate
 from ._model import Payment, TabTerms
-from ._payments import Payments
+from ._payments import ChannelPayments, Payments
+from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
+
+T = TypeVar("T")
+
+CONFIRM_S = 5.0
+"""The time limit of one request for an acknowledgement."""
+QUICK_ATTEMPTS = 8
+"""How often such a request is sent without a pause, if it reaches other processes of the seller."""
 
 
 class TabSpeaker(Speaker):
@@ -71,31 +84,45 @@ class OpenCall(Protocol):
 class BuyerTab:
     """The buyer's side of a tab.
 
+    Args:
+        channel: The payment method, if the seller acknowledges the totals of this tab.
+
     Attributes:
         total: The price of all parts that were counted.
         arrived: The share of `total` that is for calls that have ended.
         calls: The number of calls that were started.
         reading: The calls that have not ended, by number.
         payment: The latest confirmed payment.
+        ended: Whether the tab takes no more calls. It is then paid and closed when its last call has ended.
+        closed: Whether the seller has acknowledged the end.
         failure: The error of the latest attempt to pay, or None if that attempt succeeded.
         refused: Whether that error is final.
         replicated: Whether the tab is known to be one of several, because several processes host the seller.
     """
 
-    def __init__(self, speaker: Speaker, payments: Payments, terms: TabTerms, credit: int) -> None:
+    def __init__(
+        self, speaker: Speaker, payments: Payments, terms: TabTerms, credit: int, channel: ChannelPayments | None
+    ) -> None:
         self.terms = terms
         self.total = self.arrived = self.calls = 0
         self.reading: dict[int, OpenCall] = {}
         self.payment = Payment()
         self.failure: Exception | None = None
-        self.refused = self.replicated = False
+        self.refused = self.replicated = self.ended = self.closed = False
         self.task: asyncio.Task[None] | None = None
         self._speaker = speaker
         self._payments = payments
+        self._channel = channel
+        self._sent = Payment()  # the latest payment, which the seller may not have acknowledged
         self._half = max(1, credit // 2)
         self._wanted = 0  # the total that must be paid, whatever the size of the debt
         self._paying = 0  # the total of the payment that is under way
         self._stopped = False
+
+    @property
+    def unconfirmed(self) -> int:
+        """The part of the bill that is not known to be paid."""
+        return (self._sent.total if self._stopped else self.total) - self.payment.total
 
     def add(self, cost: int) -> None:
         """Count a part, and start a payment if half of the credit is owed."""
@@ -118,18 +145,18 @@ class BuyerTab:
         self.pay()
         while self.task is not None:
             await asyncio.wait([self.task])
-        if self.failure is not None:
+        if self.refused and self.failure is not None:
             raise self.failure
 
     async def _pay(self) -> None:
         try:
-            if not self._due():
+            if not self._due() and not self.closed:
                 await self.report()  # a demand may mean that the last update was lost
-            while self._due():
-                self._paying = self.total
-                self.payment = await self._transfer(self._paying)
-                self.failure, self.refused = None, False
-                await self.report()
+                if self._channel is not None and not self.ended:
+                    with suppress(AgentBusError):  # it may also mean that the seller was restarted
+                        await self._request_confirmation()
+            while self._due() or self._finished():
+                await (self._transfer() if self._due() else self._release())
         except Exception as error:  # raised to the tab's user
             self.failure, self.refused, self._paying = error, True, self.payment.total
             for call in self.reading.values():
@@ -139,31 +166,77 @@ class BuyerTab:
 
     def _due(self) -> bool:
         paid = self.payment.total
-        return not self._stopped and (self._wanted > paid or self.total - paid >= self._half)
+        wanted = self.total if self.ended else self._wanted
+        return not self._stopped and (wanted > paid or self.total - paid >= self._half)
 
-    async def _transfer(self, total: int) -> Payment:
+    def _finished(self) -> bool:
+        return self._channel is not None and self.ended and not self.closed and not self.reading
+
+    async def _transfer(self) -> None:
+        self._paying = self.total
+        self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, self.total))
+        if self._channel is None:
+            self.payment = self._sent
+        await self.report()  # It reaches all processes of the seller, and also a process that is stopping.
+        if self._channel is not None:
+            await self._repeat(partial(self._confirm, self._channel))
+            self.payment = self._sent
+        self.failure, self.refused = None, False
+
+    async def _release(self) -> None:
+        if self._channel is not None:
+            await self._repeat(partial(self._confirm, self._channel, closed=True))
+        self.closed = True
+        await self.report(closed=True)
+
+    async def _repeat(self, attempt: Callable[[], Awaitable[T]]) -> T:
         steps = count()
         while True:
             try:
-                return await self._payments.pay(self._speaker, self.terms, self.payment, total)
+                return await attempt()
             except AgentBusError as error:
                 if not error.retryable:
                     raise
                 self.failure = error
             await asyncio.sleep(backoff_s(next(steps), 0.1, 2.0))
 
+    async def _confirm(self, channel: ChannelPayments, *, closed: bool = False) -> None:
+        """Return if the seller has the latest total. The error is `retryable` if the seller may still get the total."""
+        try:
+            await self._request_confirmation(closed=closed)
+        except AgentBusError:
+            collected = await channel._settled(self.terms)
+            if collected is None:
+                raise
+            self.ended = self.closed = True
+            if collected < self._sent.total:
+                text = f"{self.terms.seller!r} has already settled this tab for {collected} ticks"
+                raise refused("settled", text) from None
+
+    async def _request_confirmation(self, *, closed: bool = False) -> None:
+        for _ in range(QUICK_ATTEMPTS):
+            asked = ConfirmTab(update=self._update(closed=closed, payer=self.terms.payer))
+            with suppress(UnknownTab, SchemaMismatch):  # another process of the seller, perhaps of an earlier release
+                reply = await self._speaker.request(asked, TabConfirmed, to=self.terms.seller, timeout_s=CONFIRM_S)
+                self.ended = self.ended or reply.ended
+                return
+        raise NoResponders(f"no running process of {self.terms.seller!r} has this tab")
+
     async def report(self, *, opened: bool = False, closed: bool = False) -> None:
         """Send an update to all processes of the seller. If it is lost, the seller asks again when it needs to."""
-        update = TabUpdate(
+        update = self._update(closed=closed, payer=self.terms.payer if opened or closed else "")
+        with suppress(AgentBusError):
+            await self._speaker.publish(update, topic=self.terms.seller)
+
+    def _update(self, *, closed: bool, payer: str) -> TabUpdate:
+        return TabUpdate(
             id=self.terms.id,
             calls=self.calls,
             open=list(self.reading),
             arrived=self.arrived,
-            payment=self.payment.number,
-            total=self.payment.total,
-            proof=self.payment.proof,
+            payment=self._sent.number,
+            total=self._sent.total,
+            proof=self._sent.proof,
             closed=closed,
-            payer=self.terms.payer if opened or closed else "",
+            payer=payer,
         )
-        with suppress(AgentBusError):
-            await self._speaker.publish(update, topic=self.terms.seller)

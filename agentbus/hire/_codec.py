@@ -5,12 +5,14 @@ from __future__ import annotations
 from ..wire.v1.conversations_pb2 import Ask, AskModel, AskModelOnce, ModelPiece, Part
 from ..wire.v1.hire_pb2 import (
     ChunkResult,
+    ConfirmTab,
     FindListings,
     HireListings,
     HirePrice,
     OpenTab,
     PaymentDue,
     RunChunk,
+    TabConfirmed,
     TabOpened,
     TabUpdate,
 )
@@ -21,6 +23,7 @@ __all__ = [
     "AskModel",
     "AskModelOnce",
     "ChunkResult",
+    "ConfirmTab",
     "FindListings",
     "HireListings",
     "ModelPiece",
@@ -28,6 +31,7 @@ __all__ = [
     "Part",
     "PaymentDue",
     "RunChunk",
+    "TabConfirmed",
     "TabOpened",
     "TabUpdate",
     "read_listings",
@@ -58,6 +62,7 @@ def read_listings(agent: str, reply: HireListings) -> list[Listing]:
             request=each.request,
             reply=each.reply,
             parts=each.parts,
+            features=tuple(each.features),
         )
         for each in reply.behaviors
     ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import Iterable, MutableMapping
 from dataclasses import dataclass
 from typing import Literal
@@ -16,25 +17,25 @@ from ..errors import (
     AgentBusError,
     AllFailed,
     BudgetExceeded,
+    ChainFailed,
     ConfigurationError,
     EscrowRefused,
     HandlerFailed,
     PayloadTooLarge,
     Refused,
+    SchemaMismatch,
     TooFewReplies,
 )
 from ..market._model import Reason
 from ..messaging._serialization import clip
 from ..runtime._node import Node
 from ._codec import ChunkResult, RunChunk
+from ._job_tabs import JobTabs, price_of
 from ._listings import listings
-from ._machine import CheckedJob
+from ._machine import STRIKES, CheckedJob
 from ._model import Listing, check_amount
 from ._payments import Payments
-from ._sandbox import FUEL, MEMORY, Outcome
-from ._tab import Tab
-
-# pyright: reportPrivateUsage=false
+from ._sandbox import FEATURES, FUEL, MEMORY, Outcome
 
 MAX_CHUNK = 32 << 20
 
@@ -70,13 +71,16 @@ async def compute(
     providers: Iterable[str] | None = None,
     timeout_s: float = 300.0,
     payments: Payments | None = None,
+    fixed_clock: bool = False,
+    seeded_random: bool = False,
 ) -> Job:
     """Run a WebAssembly program on the realm's `Provider` agents, check the results, and pay the providers.
 
     The program runs once for each *chunk* of input. A result is checked by running the same chunk on a second provider.
 
     If the call raises `BudgetExceeded`, `AllFailed` or `EscrowRefused`, the error's attribute `results` holds the
-    results that had been checked by then.
+    results that had been checked by then. Its attribute `unchecked` holds the results that only one provider has
+    delivered, which may be wrong.
 
     Args:
         speaker: The buyer.
@@ -95,13 +99,16 @@ async def compute(
         providers: The names of the providers to use. By default, `compute` uses all providers that answer its search
             within a second.
         timeout_s: The time after which one run counts as failed.
-        payments: The payment method, as in `hire`.
+        payments: The payment method, as in `hire`. If it locks funds, all tabs together lock at most `limit`.
+        fixed_clock: Give the program a clock that stands still. See `run_wasm`.
+        seeded_random: Give the program random bytes that depend only on the chunk, as Rust's ``HashMap`` needs. See
+            `run_wasm`. With this option or `fixed_clock`, only the providers that list the option are used.
 
     Raises:
         BudgetExceeded: `limit` is too low to run each chunk once, or the job reached `limit` while it was running.
         AllFailed: Two providers report that the program fails on a chunk with the same error (see `Outcome.trap`), or
             no two providers can deliver equal results for a chunk.
-        TooFewReplies: Fewer than two providers are running.
+        TooFewReplies: Fewer than two providers are running, or support the options.
         ContentNotFound: No node has the program.
         EscrowRefused: The buyer's account cannot pay.
         ConfigurationError, PayloadTooLarge: An argument is invalid.
@@ -116,32 +123,32 @@ async def compute(
     _check_record(record)
     names = None if providers is None else _names(providers)
     template = RunChunk(program=address, fuel=check_amount("fuel", fuel, 1), memory=check_amount("memory", memory, 1))
+    template.features.extend(
+        name for name, wanted in zip(FEATURES, (fixed_clock, seeded_random), strict=True) if wanted
+    )
     inputs = _checked(chunks)
     if not inputs:
         return Job(results=[], runs=0, cheats=[], paid=0)
     async with speaker.content.open(address):
-        found = await _providers(speaker, names, len(inputs), limit)
+        found = await _providers(speaker, names, len(inputs), limit, set(template.features))
     job = CheckedJob[Outcome](
         len(inputs),
-        {name: _price(listing) for name, listing in found.items()},
+        {name: price_of(listing) for name, listing in found.items()},
         limit,
         {} if record is None else record,
         adaptive=check == "adaptive",
         random=random.random,
     )
-    tabs = {name: Tab(speaker, listing, limit, payments) for name, listing in found.items()}
+    tabs = JobTabs(speaker, found, len(inputs), limit, payments)
     try:
         await _JobRunner(job, tabs, template, inputs, timeout_s).run()
     except (AllFailed, BudgetExceeded, EscrowRefused) as error:
-        error.results = _checked_results(job)
+        error.results, error.unchecked = _checked_results(job), _unchecked_results(job)
         raise
     finally:
-        closed = await asyncio.gather(*(tab._close() for tab in tabs.values()), return_exceptions=True)
-    for name, error in zip(tabs, closed, strict=True):
-        if error is not None:  # the results are worth more than this error
-            speaker.log.error("could not pay a provider", provider=name, error=str(error))
+        await tabs.close()
     results = [chunk.result.output for chunk in job.chunks]
-    return Job(results=results, runs=job.runs, cheats=job.cheats, paid=sum(tab.paid for tab in tabs.values()))
+    return Job(results=results, runs=job.runs, cheats=job.cheats, paid=tabs.paid)
 
 
 def _checked(chunks: Iterable[bytes]) -> list[bytes]:
@@ -177,8 +184,19 @@ def _checked_results(job: CheckedJob[Outcome]) -> dict[int, bytes]:
     return {index: result.output for index, result in agreed if not result.trap}
 
 
-def _price(listing: Listing) -> int:
-    return listing.call + listing.part
+def _unchecked_results(job: CheckedJob[Outcome]) -> dict[int, bytes]:
+    """Return the results of single providers. The results of cheats, and results that differ, are left out."""
+    single = ((index, chunk) for index, chunk in enumerate(job.chunks) if len(chunk.results) == 1)
+    return {index: chunk.result.output for index, chunk in single if not chunk.witnesses and not chunk.result.trap}
+
+
+def _is_final(error: AgentBusError) -> bool:
+    """Whether a provider will fail again in the same way. Providers of earlier releases refuse without a reason."""
+    if error.retryable:
+        return False
+    if isinstance(error, Refused):
+        return bool(error.reason)
+    return isinstance(error, ConfigurationError | ChainFailed)
 
 
 async def _offers(speaker: Node | Context, names: list[str] | None) -> list[Listing]:
@@ -195,14 +213,22 @@ async def _offers(speaker: Node | Context, names: list[str] | None) -> list[List
     return [listing for offers in await asyncio.gather(*map(ask, names)) for listing in offers]
 
 
-async def _providers(speaker: Node | Context, names: list[str] | None, size: int, limit: int) -> dict[str, Listing]:
+async def _providers(
+    speaker: Node | Context, names: list[str] | None, size: int, limit: int, features: set[str]
+) -> dict[str, Listing]:
     """Find the providers. A price for bytes is not accepted, because the cost of a run must be known in advance."""
     found = {each.agent: each for each in await _offers(speaker, names) if not each.byte}
     if len(found) < 2:
         running = f"only {next(iter(found))!r} is" if found else "none is"
         remedy = "Start more agentbus.hire.Provider agents" + ("" if names is None else ", and name them in providers=")
         raise TooFewReplies(f"checking a result takes two providers, but {running} running. {remedy}")
-    if (least := size * min(map(_price, found.values()))) > limit:
+    found = {name: each for name, each in found.items() if features <= set(each.features)}
+    if len(found) < 2:
+        raise TooFewReplies(
+            f"checking a result takes two providers with {' and '.join(sorted(features))}, but {len(found)} of the "
+            "running providers list that. Upgrade the providers, and let an overridden `execute` accept **features"
+        )
+    if (least := size * min(map(price_of, found.values()))) > limit:
         raise BudgetExceeded(
             f"running {size} chunks once costs at least {least} ticks, which is more than limit={limit}. Raise the "
             "limit, and allow for checks"
@@ -214,7 +240,7 @@ class _JobRunner:
     """Carries out the decisions of a `CheckedJob`, with one task for each run."""
 
     def __init__(
-        self, job: CheckedJob[Outcome], tabs: dict[str, Tab], template: RunChunk, inputs: list[bytes], timeout_s: float
+        self, job: CheckedJob[Outcome], tabs: JobTabs, template: RunChunk, inputs: list[bytes], timeout_s: float
     ) -> None:
         self._job = job
         self._tabs = tabs
@@ -223,7 +249,8 @@ class _JobRunner:
         self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
         self._runs: dict[asyncio.Task[Outcome], str] = {}
-        self._opened: set[str] = set()
+        self._funding: dict[asyncio.Task[None], str] = {}
+        self._unfunded = Counter[str]()  # the failures in a row to open a provider's tab
         self._paused: dict[str, float] = {}  # until when a provider that has failed gets no work
         self._errors: dict[str, AgentBusError] = {}
 
@@ -231,16 +258,20 @@ class _JobRunner:
         try:
             while not self._job.done:
                 wait_s = self._start_runs()
-                if not self._runs:
+                if tasks := [*self._runs, *self._funding]:
+                    ended, _ = await asyncio.wait(tasks, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+                    for task in [task for task in self._runs if task in ended]:
+                        self._ended(self._runs.pop(task), task)
+                    for funding in [task for task in self._funding if task in ended]:
+                        self._funded(self._funding.pop(funding), funding)
+                elif self._paused:
                     await asyncio.sleep(wait_s or 0.0)
-                    continue
-                ended, _ = await asyncio.wait(self._runs, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
-                for task in [task for task in self._runs if task in ended]:
-                    self._ended(self._runs.pop(task), task)
+                elif not await self._tabs.take_back():
+                    raise self._exceeded()
         finally:
-            for task in self._runs:
+            for task in (tasks := [*self._runs, *self._funding]):
                 task.cancel()
-            await asyncio.gather(*self._runs, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     def _start_runs(self) -> float | None:
         """Give work to the idle providers, and return the seconds until the next timer. Raises if the job is stuck."""
@@ -250,23 +281,45 @@ class _JobRunner:
         self._paused = {name: until for name, until in self._paused.items() if until > now and name in job.active}
         job.tick(now)
         for name in job.active:
-            if name not in self._paused and (index := job.assign(name, now)) is not None:
+            if name in self._paused:
+                continue
+            if not self._tabs.ready(name):
+                self._fund(name)
+            elif (index := job.assign(name, now)) is not None:
                 self._runs[self._loop.create_task(self._run(name, index), name=f"chunk {index} at {name}")] = name
-        if not self._runs and not self._paused:
-            if all(job.work_for(name) is None for name in job.active):
+        if not self._runs and not self._funding and not self._paused:
+            if not (wanted := [name for name in job.active if job.work_for(name) is not None]):
                 raise self._unsolved(next(iter(job.pending), sum(chunk.done for chunk in job.chunks)))
-            raise self._exceeded()
+            if not any(map(job.affordable, wanted)):
+                raise self._exceeded()
         timers = [each for each in (job.tick(now), *self._paused.values()) if each is not None]
         return min(timers) - now if timers else None
 
+    def _fund(self, name: str) -> None:
+        """Open a tab apart from any run, so that the wait for a block does not make the run a straggler."""
+        needed = name not in self._funding.values() and self._job.affordable(name)
+        if needed and self._job.work_for(name) is not None and (tab := self._tabs.allocate(name)) is not None:
+            self._funding[self._loop.create_task(self._tabs.fund(tab), name=f"open a tab with {name}")] = name
+
+    def _funded(self, name: str, task: asyncio.Task[None]) -> None:
+        try:
+            task.result()
+        except AgentBusError as error:
+            self._errors[name] = error
+            self._unfunded[name] += 1
+            self._paused[name] = self._loop.time() + backoff_s(self._unfunded[name] - 1, 1.0, 5.0)
+            if _is_final(error) or self._unfunded[name] > STRIKES:
+                self._job.active.pop(name, None)
+        else:
+            del self._unfunded[name]
+
     async def _run(self, name: str, index: int) -> Outcome:
-        tab = self._tabs[name]
-        if name not in self._opened:
-            self._opened.add(name)
-            await tab._open()
+        tab = await self._tabs.tab(name)
         asked = RunChunk(input=self._inputs[index])
         asked.MergeFrom(self._template)
         reply = await tab.request(asked, ChunkResult, timeout_s=self._timeout_s)
+        if set(reply.features) != set(asked.features):
+            raise SchemaMismatch(f"{name!r} has ignored the job's options. Upgrade that provider")
         return Outcome(trap=clip(reply.trap, 300)) if reply.trap else Outcome(reply.output)
 
     def _ended(self, name: str, task: asyncio.Task[Outcome]) -> None:
@@ -275,13 +328,16 @@ class _JobRunner:
             outcome = task.result()
         except AgentBusError as error:
             self._errors[name] = error
-            failures = job.failed(name, final=isinstance(error, Refused | ConfigurationError))
+            failures = job.failed(name, final=_is_final(error))
+            expired = isinstance(error, Refused) and error.reason == "expired"
+            self._tabs.run_ended(name, retire=expired or name not in job.active)
             self._paused[name] = now + backoff_s(failures - 1, 0.2, 5.0)
             return
         self._errors.pop(name, None)
         index = job.finished(name, outcome, now, doubtful=bool(outcome.trap))
         for cheat in job.cheats:
-            self._tabs[cheat]._stop_paying()
+            self._tabs.stop_paying(cheat)
+        self._tabs.run_ended(name, retire=name not in job.active)
         chunk = job.chunks[index]
         if chunk.witnesses and (trap := chunk.result.trap):
             error = AllFailed(
@@ -307,14 +363,18 @@ class _JobRunner:
             reasons.insert(0, f"the results of {', '.join(sorted(results))} all differ")
         if self._job.cheats:
             reasons.append(f"{', '.join(self._job.cheats)} cheated")
-        return AllFailed(
+        failure = AllFailed(
             f"{problem} chunk {index} ({'; '.join(reasons)}). Correct the cause, or start more providers",
             failures=errors,
         )
+        failure.retryable = not errors or not all(map(_is_final, errors.values()))
+        return failure
 
     def _exceeded(self) -> BudgetExceeded:
         chunks, checked = self._job.chunks, _checked_results(self._job)
+        locked = f", and providers have not released {self._tabs.locked} ticks" if self._tabs.locked else ""
         return BudgetExceeded(
-            f"the job has reached its limit after {self._job.runs} runs for {self._job.spent} ticks. The error's "
-            f"`results` has the {len(checked)} checked results of {len(chunks)}. Run the other chunks in a new job"
+            f"the job has reached its limit after {self._job.runs} runs for {self._job.spent} ticks{locked}. The "
+            f"error's `results` has the {len(checked)} checked results of {len(chunks)}, and `unchecked` has "
+            f"{len(_unchecked_results(self._job))} more. Run the other chunks in a new job"
         )

@@ -111,7 +111,7 @@ class CheckedJob(Generic[V]):
 
     def assign(self, provider: str, now: float) -> int | None:
         """Start a run at a provider, and return the chunk's index. Returns None if there is no work for it."""
-        if provider in self._busy or self.spent + self._prices[provider] > self._limit:
+        if provider in self._busy or not self.affordable(provider):
             return None
         index = self.work_for(provider)
         if index is None:
@@ -126,6 +126,10 @@ class CheckedJob(Generic[V]):
         self._busy[provider] = index, now
         self.spent += self._prices[provider]
         return index
+
+    def affordable(self, provider: str) -> bool:
+        """Whether the limit allows another run at a provider."""
+        return self.spent + self._prices[provider] <= self._limit
 
     def work_for(self, provider: str) -> int | None:
         """Return the chunk that a provider should run next, if the limit allows."""

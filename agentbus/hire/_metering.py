@@ -7,7 +7,7 @@ import inspect
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -18,9 +18,20 @@ from ..agents._decorators import every, on, on_stop, rpc
 from ..agents._handler_context import Context
 from ..errors import Refused
 from ..messaging._serialization import full_name
-from ._codec import FindListings, HireListings, OpenTab, TabOpened, TabUpdate, read_tag, write_price
-from ._model import Payee, Tariff
+from ._codec import (
+    ConfirmTab,
+    FindListings,
+    HireListings,
+    OpenTab,
+    TabConfirmed,
+    TabOpened,
+    TabUpdate,
+    read_tag,
+    write_price,
+)
+from ._model import Tariff
 from ._payments import EscrowPayments
+from ._refusals import refused
 from ._seller import Seller, SellerTab
 
 T = TypeVar("T")
@@ -36,9 +47,11 @@ class PriceMeter:
 
     Attributes:
         tariff_of: Returns the prices of an agent.
+        features_of: Returns the `Listing.features` of an agent.
     """
 
     tariff_of: Callable[[Any], Tariff]
+    features_of: Callable[[Any], tuple[str, ...]] = lambda _: ()
 
     @property
     def behaviors(self) -> Mapping[str, Any]:
@@ -77,9 +90,10 @@ class PriceMeter:
 
 def refusal(ctx: Context, behavior: str, tariff: Tariff) -> Refused:
     """Return the error for a request without a tab."""
-    return Refused(
+    return refused(
+        "no tab",
         f"{ctx.me}.{behavior} has a price in ticks: {tariff}. Call it on a tab of agentbus.hire.hire, or with "
-        "`agentbus call --pay LIMIT`"
+        "`agentbus call --pay LIMIT`",
     )
 
 
@@ -118,8 +132,10 @@ class _ChargedCall:
             return 0  # the runtime reports the wrong type
         tab = self._tab
         tariff, debtor, now = tab.tariff, tab.debtor, self._seller.now()
-        if self._number not in tab.charges or tab.closed or now >= (tab.expires_s or 0.0):
-            raise Refused("the buyer has left this call, or its tab has expired. Send the request again")
+        if self._number not in tab.charges:
+            raise refused("left", "the buyer has left this call")
+        if tab.closed or now >= (tab.expires_s or 0.0):
+            raise refused("expired", "the tab has expired during this call. Send the request again")
         # Methods of a declared message are faster to reach through its class.
         cost = self._due + tariff.part + (tariff.byte and tariff.byte * self._kind.ByteSize(part))
         if cost and debtor.debt + cost > tariff.credit:
@@ -194,6 +210,7 @@ async def _stop_selling(agent: Agent, ctx: Context) -> None:
 
 @every(SWEEP_S)
 async def _sweep_tabs(agent: Agent, ctx: Context) -> None:
+    await _seller(agent).remind()
     await _seller(agent).sweep()
 
 
@@ -216,6 +233,7 @@ async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> Hir
                 reply=full_name(spec.reply),
                 parts=spec.parts,
                 price=write_price(tariff),
+                features=cast("PriceMeter", spec.meter).features_of(agent),
             )
     return reply
 
@@ -226,14 +244,21 @@ async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
     tariff = next((tariff for spec, tariff in _priced(agent) if spec.name == asked.behavior), None)
     again = "Get a new listing with `listings`, and hire that"
     if not ctx.sender:
-        raise Refused("only agents and nodes can open a tab. Use agentbus.hire.hire")
+        raise refused("no tab", "only agents and nodes can open a tab. Use agentbus.hire.hire")
     if tariff is None:
-        raise Refused(f"{ctx.me!r} has no priced behavior {asked.behavior!r}. {again}")
+        raise refused("new price", f"{ctx.me!r} has no priced behavior {asked.behavior!r}. {again}")
     if asked.price != write_price(tariff):
-        raise Refused(f"{ctx.me}.{asked.behavior} has a new price: {tariff}. {again}")
-    if Payee(asked.ledger, asked.account) != seller.payee:
-        raise Refused(f"{ctx.me!r} is paid to {seller.payee.account!r} on ledger {seller.payee.ledger!r}. {again}")
-    return seller.open(ctx.sender, asked, tariff)
+        raise refused("new price", f"{ctx.me}.{asked.behavior} has a new price: {tariff}. {again}")
+    payee = seller.payee
+    any_account = asked.payer and seller.channel is not None  # Each machine of a seller has its own key.
+    if asked.ledger != payee.ledger or (asked.account != payee.account and not any_account):
+        raise refused("terms", f"{ctx.me!r} is paid to {payee.account!r} on ledger {payee.ledger!r}. {again}")
+    return await seller.open(ctx.sender, asked, tariff)
+
+
+@rpc(ConfirmTab, TabConfirmed, concurrency=AT_ONCE)
+async def _confirm_tab(agent: Agent, asked: ConfirmTab, ctx: Context) -> TabConfirmed:
+    return TabConfirmed(ended=await _seller(agent).confirm(ctx.sender, asked.update))
 
 
 @on(TabUpdate, topic="{agent}", concurrency=1024)
@@ -243,5 +268,14 @@ async def _update_tab(agent: Agent, update: TabUpdate, ctx: Context) -> None:
 
 _BEHAVIORS: Mapping[str, Any] = {
     each.__name__: each
-    for each in (_start_selling, _stop_selling, _sweep_tabs, _recover_tabs, _find_listings, _open_tab, _update_tab)
+    for each in (
+        _start_selling,
+        _stop_selling,
+        _sweep_tabs,
+        _recover_tabs,
+        _find_listings,
+        _open_tab,
+        _confirm_tab,
+        _update_tab,
+    )
 }

@@ -57,11 +57,12 @@ class Listing:
         byte: The price of each byte of the serialized reply, in ticks.
         credit: The maximum number of ticks that a buyer may owe.
         ledger: The name of the escrow ledger on which the seller is paid, or the identifier of another payment system.
-        account: The seller's account in that system.
+        account: The seller's account in that system. On a chain, each process of the seller may have its own account.
         node: The seller's node.
         request: The full name of the request's message type.
         reply: The full name of the reply's message type.
         parts: Whether the reply is streamed.
+        features: The options of `compute` that a `Provider` supports: ``fixed_clock`` and ``seeded_random``.
     """
 
     agent: str
@@ -77,6 +78,7 @@ class Listing:
     request: str
     reply: str
     parts: bool
+    features: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

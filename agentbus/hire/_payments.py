@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import hmac
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from .._subjects import check_name, node_of
 from ..agents._handler_context import Context
@@ -13,7 +14,7 @@ from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, EscrowRefused
 from ..market._model import Reason
 from ..market.escrow import EscrowClient, Transfer
-from ._model import Payee, Payment, TabTerms
+from ._model import Listing, Payee, Payment, TabTerms
 
 
 class Payments(Protocol):
@@ -80,6 +81,38 @@ class Payments(Protocol):
         The seller calls this method when the buyer has left, when the tab has expired, or when the seller stops. It is
         called once for each accepted tab, unless the seller is killed.
         """
+        ...
+
+
+@runtime_checkable
+class ChannelPayments(Payments, Protocol):
+    """Payments through locked funds, in which a total counts only when the seller has stored it.
+
+    The seller records each tab before the buyer locks anything, so any later process of the seller can end the tab.
+    """
+
+    async def _propose(self, listing: Listing, limit: int) -> tuple[str, int]:
+        """Check that the buyer can open a tab. Return the payer, and the seconds for which the funds will be locked."""
+        ...
+
+    async def _settled(self, tab: TabTerms) -> int | None:
+        """Return the total that the seller has collected, or None if funds are still locked or were never locked."""
+        ...
+
+    async def _record(self, ctx: Context, tab: TabTerms, lasts_s: int | None) -> None:
+        """Check the terms that the buyer proposes, and store the tab. `close` is called for each recorded tab."""
+        ...
+
+    async def _confirm(self, ctx: Context, tab: TabTerms, payment: Payment, *, closed: bool) -> bool:
+        """Store a total, and whether the buyer has left. Return whether no process serves the tab any longer."""
+        ...
+
+    def _orphans(self, ctx: Context) -> dict[tuple[str, str], str]:
+        """Return the payer of each open tab that `recover` has found without a process, by buyer and id."""
+        ...
+
+    async def _stop(self, ctx: Context, paid: Sequence[TabTerms], unpaid: Sequence[TabTerms]) -> None:
+        """Settle the `paid` tabs quickly, in place of `close`. Leave the `unpaid` tabs open for the next start."""
         ...
 
 

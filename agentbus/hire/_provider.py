@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+from functools import partial
 from typing import ClassVar
 
 from .._validation import number
@@ -10,12 +12,13 @@ from ..agents._agent import Agent
 from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorators import rpc
 from ..agents._handler_context import Context
-from ..errors import ConfigurationError, DeadlineExceeded, Refused
+from ..errors import ConfigurationError, DeadlineExceeded
 from ._codec import ChunkResult, RunChunk
 from ._metering import PriceMeter
 from ._model import MAX_AMOUNT, Tariff, check_amount
 from ._payments import Payments
-from ._sandbox import FUEL, Outcome, require_wasmtime, run_wasm
+from ._refusals import refused
+from ._sandbox import FEATURES, FUEL, Outcome, require_wasmtime, run_wasm
 
 MAX_PROGRAM = 64 << 20
 CACHED_PROGRAMS = 4
@@ -70,33 +73,50 @@ class Provider(Agent):
         self._programs: dict[str, bytes] = {}
         self._turn = asyncio.Lock()
 
-    async def execute(self, program: bytes, chunk: bytes, fuel: int, memory: int, ctx: Context) -> Outcome:
-        """Run one chunk. Override this method to run it elsewhere, or to simulate a faulty provider in a test."""
-        return await ctx.work(run_wasm, program, chunk, fuel, memory, process=True)
+    async def execute(
+        self, program: bytes, chunk: bytes, fuel: int, memory: int, ctx: Context, **features: bool
+    ) -> Outcome:
+        """Run one chunk. Override this method to run it elsewhere, or to simulate a faulty provider in a test.
+
+        `features` holds the options ``fixed_clock`` and ``seeded_random`` of `run_wasm`, if the job asks for them. The
+        provider lists only the options that this method accepts. If the provider itself fails, raise an error instead
+        of returning a trap.
+        """
+        return await ctx.work(partial(run_wasm, **features), program, chunk, fuel, memory, process=True)
+
+    def _features(self) -> tuple[str, ...]:
+        parameters = inspect.signature(self.execute).parameters
+        any_keyword = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
+        return tuple(name for name in FEATURES if any_keyword or name in parameters)
 
     @rpc(RunChunk, ChunkResult, concurrency=AT_ONCE)
-    @PriceMeter(lambda provider: provider._tariff).mark
+    @PriceMeter(lambda provider: provider._tariff, lambda provider: provider._features()).mark
     async def run_chunk(self, asked: RunChunk, ctx: Context) -> ChunkResult:
         """Run a WASI command module on one chunk of input."""
         for name, wanted, most in (("fuel", asked.fuel, self.max_fuel), ("memory", asked.memory, self.max_memory)):
             if not 0 < wanted <= most:
-                raise Refused(f"{name}={wanted} is outside this provider's limits. Use 1 to max_{name}={most}")
+                raise refused(
+                    "too large", f"{name}={wanted} is outside this provider's limits. Use 1 to max_{name}={most}"
+                )
+        features = dict.fromkeys(asked.features, True)
+        if features and not features.keys() <= set(self._features()):
+            raise refused("terms", f"this provider supports only the features {self._features()}. Use another provider")
         program = await self._program(asked.program, ctx)
         async with self._turn:
             try:
                 async with asyncio.timeout(self.max_run_s):
-                    outcome = await self.execute(program, asked.input, asked.fuel, asked.memory, ctx)
+                    outcome = await self.execute(program, asked.input, asked.fuel, asked.memory, ctx, **features)
             except TimeoutError:
                 text = f"the chunk ran for longer than this provider's max_run_s={self.max_run_s:g}. Use smaller chunks"
                 raise DeadlineExceeded(text) from None
-        return ChunkResult(output=outcome.output, trap=outcome.trap)
+        return ChunkResult(output=outcome.output, trap=outcome.trap, features=features)
 
     async def _program(self, address: str, ctx: Context) -> bytes:
         program = self._programs.get(address)
         if program is None:
             async with ctx.content.open(address) as file:
                 if (size := await file.size()) > MAX_PROGRAM:
-                    raise Refused(f"the program has {size} bytes. A provider runs at most {MAX_PROGRAM}")
+                    raise refused("too large", f"the program has {size} bytes. A provider runs at most {MAX_PROGRAM}")
                 program = self._programs[address] = await file.read()
             if len(self._programs) > CACHED_PROGRAMS:
                 del self._programs[next(iter(self._programs))]

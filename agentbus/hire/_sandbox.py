@@ -11,6 +11,7 @@ Reference: WebAssembly System Interface, preview 1. Wasmtime, "Deterministic Was
 from __future__ import annotations
 
 import atexit
+import hashlib
 import struct
 import threading
 from collections.abc import Callable
@@ -35,6 +36,10 @@ FREE_CALLS = 1000
 MAX_BUFFERS = 1024
 """The most buffers in one read or write, as ``IOV_MAX`` in POSIX."""
 MAX_TABLE = 1 << 20
+FEATURES = ("fixed_clock", "seeded_random")
+"""The options of `run_wasm` that a job can ask for."""
+CLOCK_NS = 946_684_800 * 10**9
+"""The start of the year 2000. Some runtimes take the time 0 for an error."""
 LAST_WORDS = 160
 """The bytes at the end of standard error that explain a failure."""
 
@@ -57,6 +62,7 @@ _UNAVAILABLE = {
     }.items()
     for call in calls.split()
 }
+_Calls = dict[str, tuple[Callable[..., int], int]]
 _LOCK = threading.Lock()
 """wasmtime's Python package stores callbacks and their exceptions in global variables."""
 
@@ -84,7 +90,14 @@ def require_wasmtime() -> None:
 
 
 def run_wasm(
-    module: bytes, stdin: bytes, fuel: int = FUEL, memory: int = MEMORY, max_output: int = MAX_OUTPUT
+    module: bytes,
+    stdin: bytes,
+    fuel: int = FUEL,
+    memory: int = MEMORY,
+    max_output: int = MAX_OUTPUT,
+    *,
+    fixed_clock: bool = False,
+    seeded_random: bool = False,
 ) -> Outcome:
     """Run a WebAssembly program (a WASI command module) without files, network, clock, random numbers or sleep.
 
@@ -97,6 +110,9 @@ def run_wasm(
         fuel: The approximate maximum number of instructions to execute.
         memory: The maximum memory in bytes. Beyond this limit, ``malloc`` fails in the module.
         max_output: The maximum size of the standard output, in bytes.
+        fixed_clock: Give the module clocks that always show 2000-01-01 00:00 UTC.
+        seeded_random: Give the module random bytes that depend only on `stdin`. Anyone who knows the input can predict
+            them, so they are useless for keys, and for noise that protects private data.
 
     Returns:
         An `Outcome` with the module's output, or with the reason for its failure in `trap`. Every problem with the
@@ -104,14 +120,17 @@ def run_wasm(
 
     Raises:
         ConfigurationError: An argument is invalid, or the extra ``wasm`` is not installed.
+        MemoryError: This process cannot provide the memory for the run. The module is not at fault.
     """
     check_bytes("module", module)
     check_bytes("stdin", stdin)
     fuel, memory = check_amount("fuel", fuel, 1), check_amount("memory", memory, 1)
     system = _System(bytes(stdin), check_amount("max_output", max_output, 0), FREE_CALLS + fuel // CALL_FUEL)
+    calls = system.calls(fixed_clock=fixed_clock, seeded_random=seeded_random)
     require_wasmtime()
     with _LOCK:
-        trap = _run(bytes(module), system, fuel, memory)
+        if trap := _run(bytes(module), system, calls, fuel, memory):
+            _check_host(memory)
     return Outcome(trap=trap) if trap else Outcome(bytes(system.output))
 
 
@@ -139,19 +158,50 @@ def release_cached_modules() -> None:
     _engine.cache_clear()
 
 
-def _run(binary: bytes, system: _System, fuel: int, memory: int) -> str:
+def _check_host(memory: int) -> None:
+    """Raise `MemoryError` if this process cannot give a module its memory, which would look like the module's fault."""
+    import wasmtime
+
+    try:
+        probe = wasmtime.Module(_engine(), f"(module (memory {min(memory >> 16, 1 << 16)}))")
+        with wasmtime.Store(_engine()) as store:
+            wasmtime.Instance(store, probe, [])
+    except wasmtime.WasmtimeError as error:
+        raise _host_failure(error) from None
+
+
+def _host_failure(error: Exception) -> MemoryError:
+    return MemoryError(
+        f"this machine cannot run the sandbox ({' '.join(str(error).split())[:200]}). The sandbox reserves more than "
+        "4 GiB of address space, so remove limits such as `ulimit -v`"
+    )
+
+
+def _is_valid(binary: bytes) -> bool:
+    import wasmtime
+
+    try:
+        wasmtime.Module.validate(_engine(), binary)
+    except (wasmtime.WasmtimeError, ValueError):
+        return False
+    return True
+
+
+def _run(binary: bytes, system: _System, calls: _Calls, fuel: int, memory: int) -> str:
     """Return the trap, or an empty string. Providers compare traps, so the texts do not come from wasmtime."""
     import wasmtime
 
     try:
         module = _compiled(binary)
-    except (wasmtime.WasmtimeError, ValueError):
+    except (wasmtime.WasmtimeError, ValueError) as error:
+        if _is_valid(binary):
+            raise _host_failure(error) from None
         return "the program is not a valid 32-bit WebAssembly module"
     with wasmtime.Store(_engine()) as store, wasmtime.Linker(_engine()) as linker:
         store.set_fuel(fuel)
         store.set_limits(memory_size=memory, table_elements=MAX_TABLE, instances=1, tables=4, memories=1)
         linker.allow_shadowing = True  # a module may import one function twice
-        i32, calls = wasmtime.ValType.i32(), system.calls()
+        i32 = wasmtime.ValType.i32()
         for wanted in module.imports:
             name, kind = wanted.name or "", wanted.type
             known = name in calls or name in _UNAVAILABLE
@@ -159,6 +209,8 @@ def _run(binary: bytes, system: _System, fuel: int, memory: int) -> str:
                 return f"unknown import {clip(f'{wanted.module}.{name}', 200)!r}"
             call, count = calls.get(name, (partial(system.refuse, name), None))
             takes = kind.params if count is None else [i32] * count
+            if name == "clock_time_get" and count:
+                takes[1] = wasmtime.ValType.i64()
             signature = wasmtime.FuncType(takes, [] if name == "proc_exit" else [i32])
             linker.define_func(_WASI, name, signature, partial(system.enter, call), access_caller=True)
         try:
@@ -221,11 +273,12 @@ class _System:
         self._calls_left = calls
         self._stderr = b""
         self._refused = ""
+        self._seed = b""
 
-    def calls(self) -> dict[str, tuple[Callable[..., int], int]]:
+    def calls(self, *, fixed_clock: bool, seeded_random: bool) -> _Calls:
         """Return each call with its number of arguments."""
         succeed = partial(_constant, 0)
-        return {
+        calls: _Calls = {
             "args_get": (succeed, 2),
             "args_sizes_get": (self._no_strings, 2),
             "environ_get": (succeed, 2),
@@ -237,6 +290,15 @@ class _System:
             "fd_write": (self._write, 4),
             "proc_exit": (self._exit, 1),
         }
+        if fixed_clock:
+            calls |= {
+                "clock_res_get": (partial(self._clock, 1), 2),
+                "clock_time_get": (partial(self._clock, CLOCK_NS), 3),
+            }
+        if seeded_random:
+            self._seed = hashlib.sha256(self._stdin).digest()
+            calls["random_get"] = (self._random, 2)
+        return calls
 
     def enter(self, call: Callable[..., int], caller: Any, *arguments: object) -> int:
         self._spend(1)
@@ -266,6 +328,19 @@ class _System:
     def _no_strings(self, memory: _Memory, count: int, size: int) -> int:
         memory.write(count, bytes(4))
         memory.write(size, bytes(4))
+        return 0
+
+    def _clock(self, value_ns: int, memory: _Memory, clock: int, *arguments: int) -> int:
+        if clock > 3:
+            return _EINVAL
+        memory.write(arguments[-1], struct.pack("<Q", value_ns))
+        return 0
+
+    def _random(self, memory: _Memory, address: int, size: int) -> int:
+        buffer = memory.at(address, size)
+        self._spend(size // 4096)
+        stream = hashlib.shake_256(self._seed).digest(32 + size)
+        self._seed, buffer[:] = stream[:32], stream[32:]
         return 0
 
     def _status(self, memory: _Memory, fd: int, address: int) -> int:

@@ -4,6 +4,9 @@ The seller charges each part before it sends the part, and so runs ahead of the 
 calls it has left and what arrived in them. The seller then drops the difference from the debt.
 
 Invariant: a part is charged only if the buyer's debt, over all its tabs, then stays within the behavior's credit.
+
+With `ChannelPayments`, a debt can be paid only while its tab is open. A seller that stops therefore first asks its
+buyers to pay, and leaves the tabs that are still unpaid to its next start.
 """
 
 from __future__ import annotations
@@ -14,15 +17,24 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from google.protobuf.message import DecodeError
+
 from .._backoff import backoff_s
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, Busy, Refused, UnknownTab, said
+from ..errors import AgentBusError, Busy, UnknownTab, said
+from ..messaging._inbound_message import Inbound
+from ..messaging._serialization import full_name
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff
-from ._payments import Payments
+from ._payments import ChannelPayments, Payments
+from ._refusals import refused
+
+# pyright: reportPrivateUsage=false
 
 WAIT_S = 15.0
-"""Seconds for which a call waits for a payment."""
+"""Seconds for which a call waits for a payment. Each payment starts this time again."""
+STOP_WAIT_S = 1.5
+"""Seconds for which a seller that stops waits for the last payments."""
 OVERDUE_WAIT_S = 2.0
 """Replaces `WAIT_S` for a buyer that has already been refused, so that its calls do not hold up other buyers."""
 URGENT_S = 5.0
@@ -45,6 +57,7 @@ class Debtor:
 
     Attributes:
         overdue: The cost of the part that was refused, until the debt falls; otherwise 0.
+        paid_s: When the latest payment was counted.
         asking: Whether one of the waiting calls is asking for payment.
         changed: Set and replaced when the waiting calls must check the debt again.
     """
@@ -53,6 +66,7 @@ class Debtor:
     tabs: dict[str, SellerTab] = field(default_factory=dict[str, "SellerTab"])
     debt: int = 0
     overdue: int = 0
+    paid_s: float = -inf
     asking: bool = False
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -71,6 +85,7 @@ class SellerTab:
         charges: The amount charged for each call that the buyer has not left, by the call's number.
         update: The buyer's latest update.
         running: The number of calls whose handler is running.
+        recorded: Whether `ChannelPayments` has stored the tab.
         lock: Orders the calls of `Payments`.
     """
 
@@ -85,6 +100,7 @@ class SellerTab:
     counted: Payment = field(default_factory=Payment)
     running: int = 0
     closed: bool = False
+    recorded: bool = False
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def reduce(self, amount: int) -> None:
@@ -111,9 +127,10 @@ class Seller:
         self.now = asyncio.get_running_loop().time
         self._ctx = ctx
         self._payments = payments
+        self.channel = payments if isinstance(payments, ChannelPayments) else None
         self._debtors: dict[str, Debtor] = {}
 
-    def open(self, buyer: str, asked: OpenTab, tariff: Tariff) -> TabOpened:
+    async def open(self, buyer: str, asked: OpenTab, tariff: Tariff) -> TabOpened:
         """Return a tab of this process that the buyer already has, or else a new tab."""
         debtor = self._debtors.setdefault(buyer, Debtor(buyer))
         tab = next((tab for name in asked.known if (tab := debtor.tabs.get(name)) and tab.usable(self.now())), None)
@@ -130,7 +147,19 @@ class Seller:
                 limit=asked.limit,
             )
             tab = debtor.tabs[terms.id] = SellerTab(terms, tariff, debtor, self.now())
-        return TabOpened(id=tab.terms.id, secret=tab.terms.secret)
+            if asked.payer:
+                try:
+                    await self._record(tab, asked.payer, asked.lasts_s)
+                except AgentBusError:
+                    del debtor.tabs[terms.id]
+                    raise
+        return TabOpened(id=tab.terms.id, secret=tab.terms.secret, account=self.payee.account if tab.recorded else "")
+
+    async def _record(self, tab: SellerTab, payer: str, lasts_s: int | None = None) -> None:
+        if self.channel is not None and not tab.recorded:
+            terms = replace(tab.terms, payer=payer)
+            await self.channel._record(self._ctx, terms, lasts_s)
+            tab.terms, tab.recorded = terms, True
 
     def find(self, buyer: str, name: str) -> SellerTab | None:
         debtor = self._debtors.get(buyer)
@@ -146,12 +175,14 @@ class Seller:
         if tab is None or not tab.usable(self.now()):
             raise UnknownTab(f"this process of {self._ctx.me!r} has no such tab of {buyer!r}. Open a new tab")
         if tab.tariff is not tariff and tab.tariff != tariff:
-            raise Refused(f"this behavior costs {tariff}, but the tab is for {tab.tariff}. Hire its own listing")
+            raise refused(
+                "terms", f"this behavior costs {tariff}, but the tab is for {tab.tariff}. Hire its own listing"
+            )
         least = max(tariff.call + tariff.part, min(tab.debtor.overdue, tariff.credit))
         if tab.debtor.debt + least > tariff.credit:
             await self.wait_for_credit(tab, least)
         if call < tab.update.calls and call not in tab.update.open:
-            raise Refused("the buyer has already left this call")
+            raise refused("left", "the buyer has already left this call")
         if len(tab.charges) >= MAX_CALLS:
             del tab.charges[next(iter(tab.charges))]
         tab.charges.setdefault(call, 0)
@@ -160,7 +191,8 @@ class Seller:
     async def _accept(self, tab: SellerTab, payer: str) -> None:
         async with tab.lock:
             if tab.expires_s is None and not tab.closed:
-                terms = replace(tab.terms, payer=payer)
+                await self._record(tab, payer)  # A buyer of an earlier release names its payer only now.
+                terms = tab.terms if tab.recorded else replace(tab.terms, payer=payer)
                 tab.expires_s = self.now() + await self._payments.accept(self._ctx, terms)
                 tab.terms = terms
 
@@ -168,21 +200,27 @@ class Seller:
         """Return when the buyer may owe `cost` more. Raises `Refused`."""
         debtor, credit = tab.debtor, tab.tariff.credit
         if cost > credit:
-            raise Refused(
+            raise refused(
+                "too large",
                 f"one part of the reply costs {cost} ticks, which is more than credit={credit}. The seller must raise "
-                "credit, or send smaller parts"
+                "credit, or send smaller parts",
             )
-        wait_s = OVERDUE_WAIT_S if debtor.overdue else WAIT_S
+        began, wait_s = self.now(), OVERDUE_WAIT_S if debtor.overdue else WAIT_S
         self._lapse(debtor)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
-                while debtor.debt + cost > credit:
-                    await (debtor.changed.wait() if debtor.asking else self._ask_to_pay(debtor, credit - cost))
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(began + wait_s):
+                    while debtor.debt + cost > credit:
+                        await (debtor.changed.wait() if debtor.asking else self._ask_to_pay(debtor, credit - cost))
+            if debtor.debt + cost <= credit or debtor.paid_s <= began:
+                break
+            began, wait_s = debtor.paid_s, WAIT_S  # The buyer pays, but other calls have taken the credit.
         if debtor.debt + cost > credit:
             debtor.overdue = cost
-            raise Refused(
+            raise refused(
+                "unpaid",
                 f"{debtor.name!r} owes {self._ctx.me!r} {debtor.debt} ticks of credit={credit}, and has not paid "
-                f"within {wait_s:g} s. Check the buyer's account and the ledger. A debt is forgotten after ten minutes"
+                f"within {wait_s:g} s. Check the buyer's account and the ledger. A debt is forgotten after ten minutes",
             )
 
     async def _ask_to_pay(self, debtor: Debtor, allowed: int) -> None:
@@ -191,7 +229,7 @@ class Seller:
         try:
             while debtor.debt > allowed:
                 changed, waited_s = debtor.changed, self.now() - began
-                await self._demand(debtor, urgent=waited_s >= URGENT_S)
+                await self._demand(debtor.name, urgent=waited_s >= URGENT_S)
                 if waited_s >= POLL_S:
                     for tab in [tab for tab in debtor.tabs.values() if tab.debt]:
                         await self._verify(tab)
@@ -203,16 +241,51 @@ class Seller:
             debtor.asking = False
             debtor.wake()
 
-    async def _demand(self, debtor: Debtor, *, urgent: bool) -> None:
+    async def _demand(self, buyer: str, *, urgent: bool) -> None:
         with suppress(AgentBusError):  # the demand is repeated
-            await self._ctx.publish(PaymentDue(urgent=urgent), topic=f"{self._ctx.me}.{debtor.name}")
+            await self._ctx.publish(PaymentDue(urgent=urgent), topic=f"{self._ctx.me}.{buyer}")
 
     # -- payments --------------------------------------------------------------------------------------------------
 
     async def receive(self, buyer: str, update: TabUpdate) -> None:
-        """Drop the parts that did not arrive, count the payment, and close the tab if the buyer has left."""
+        """Count an update, and close the tab if the buyer has left."""
         tab = self.find(buyer, update.id)
-        if tab is None or _progress(update) < _progress(tab.update):
+        if tab is None:
+            if self.channel is not None and (payer := self.channel._orphans(self._ctx).get((buyer, update.id))):
+                with suppress(AgentBusError):  # The buyer is asked to pay again.
+                    await self._store(self.channel, buyer, update, payer)
+            return
+        await self._count(tab, update)
+        if update.payer and not (update.closed and tab.recorded):
+            with suppress(AgentBusError):  # Even a tab without calls may have locked funds.
+                await self._accept(tab, update.payer)
+        if update.closed:
+            await self._close(tab)
+            self._lapse(tab.debtor)
+
+    async def confirm(self, buyer: str, update: TabUpdate) -> bool:
+        """Return when the update's total is stored. The result is whether the tab accepts no more calls."""
+        if self.channel is None:
+            raise UnknownTab(f"this process of {self._ctx.me!r} is not paid with signed totals")
+        tab = self.find(buyer, update.id)
+        if tab is None or tab.closed:
+            return await self._store(self.channel, buyer, update, update.payer)
+        await self._count(tab, update)
+        async with tab.lock:
+            return await self._store(self.channel, buyer, update, update.payer) or not tab.usable(self.now())
+
+    async def _store(self, channel: ChannelPayments, buyer: str, update: TabUpdate, payer: str) -> bool:
+        me, node = self._ctx.me, self._ctx.node
+        terms = TabTerms(
+            id=update.id, secret=b"", buyer=buyer, seller=me, node=node, payee=self.payee, limit=0, payer=payer
+        )
+        return await channel._confirm(
+            self._ctx, terms, Payment(update.payment, update.total, update.proof), closed=update.closed
+        )
+
+    async def _count(self, tab: SellerTab, update: TabUpdate) -> None:
+        """Drop the parts that did not arrive, and count the payment."""
+        if _progress(update) < _progress(tab.update):
             return
         reading = set(update.open)
         left = [call for call in tab.charges if call < update.calls and call not in reading]
@@ -220,16 +293,10 @@ class Seller:
         tab.update = update
         if update.payment > tab.counted.number:
             await self._verify(tab)
-        if update.payer:
-            with suppress(AgentBusError):  # Even a tab without calls may have locked funds.
-                await self._accept(tab, update.payer)
-        if update.closed:
-            await self._close(tab)
-            self._lapse(tab.debtor)
 
     async def _verify(self, tab: SellerTab) -> None:
         async with tab.lock:
-            if tab.expires_s is None:
+            if tab.expires_s is None or (tab.closed and tab.recorded):
                 return
             reported = Payment(tab.update.payment, tab.update.total, tab.update.proof)
             try:
@@ -237,13 +304,15 @@ class Seller:
             except AgentBusError as error:
                 self._ctx.log.warning("could not verify a payment", buyer=tab.terms.buyer, error=said(error))
                 return
+            if latest.total > tab.counted.total:
+                tab.debtor.paid_s = self.now()
             tab.reduce(latest.total - tab.counted.total)
             tab.counted = latest
 
     async def _close(self, tab: SellerTab) -> None:
         async with tab.lock:
             closed, tab.closed = tab.closed, True
-            if closed or tab.expires_s is None:
+            if closed or (tab.expires_s is None and not tab.recorded):
                 return
             try:
                 await self._payments.close(self._ctx, tab.terms, tab.counted)
@@ -263,16 +332,19 @@ class Seller:
 
     async def sweep(self) -> None:
         """Close the tabs that are idle or have expired. Their buyers are asked to pay shortly before."""
+        ended: list[SellerTab] = []
         for debtor in list(self._debtors.values()):
             for tab in [tab for tab in debtor.tabs.values() if not tab.closed]:
                 expires_s = inf if tab.expires_s is None else tab.expires_s
                 left_s = min(inf if tab.running else tab.active_s + LAPSE_S, expires_s + LAST_CALL_S) - self.now()
-                if left_s <= 0:
+                if left_s <= 0 or tab.update.closed:
                     if tab.debt:
                         await self._verify(tab)
-                    await self._close(tab)
+                    ended.append(tab)
                 elif left_s <= LAST_CALL_S and tab.debt:
-                    await self._demand(debtor, urgent=False)
+                    await self._demand(debtor.name, urgent=False)
+        await asyncio.gather(*map(self._close, ended))
+        for debtor in list(self._debtors.values()):
             self._lapse(debtor)
             if not debtor.tabs:
                 del self._debtors[debtor.name]
@@ -281,8 +353,42 @@ class Seller:
         if (recover := getattr(self._payments, "recover", None)) is not None:
             await recover(self._ctx)
 
+    async def remind(self) -> None:
+        """Ask the buyers to pay for the tabs that an earlier process has left."""
+        if self.channel is not None:
+            for buyer in {buyer for buyer, _ in self.channel._orphans(self._ctx)}:
+                await self._demand(buyer, urgent=False)
+
     async def stop(self) -> None:
-        await asyncio.gather(*(self._close(tab) for debtor in self._debtors.values() for tab in debtor.tabs.values()))
+        tabs = [tab for debtor in self._debtors.values() for tab in debtor.tabs.values()]
+        if self.channel is None:
+            await asyncio.gather(*map(self._close, tabs))
+            return
+        tabs = [tab for tab in tabs if tab.recorded and not tab.closed]
+        if any(tab.debt for tab in tabs):
+            with suppress(TimeoutError, AgentBusError):
+                async with asyncio.timeout(STOP_WAIT_S):
+                    await self._receive_last_payments(tabs)
+        for tab in tabs:
+            tab.closed = True
+        paid, unpaid = [tab.terms for tab in tabs if not tab.debt], [tab.terms for tab in tabs if tab.debt]
+        await self.channel._stop(self._ctx, paid, unpaid)
+
+    async def _receive_last_payments(self, tabs: list[SellerTab]) -> None:
+        """Ask for all debts. The agent's own subscriptions have already ended."""
+        bus, name, updates = self._ctx._port().bus, full_name(TabUpdate), asyncio.Queue[Inbound]()
+        subscription = bus.listen(bus.subjects.event(name, self._ctx.me), updates.put_nowait, name)
+        try:
+            for buyer in {tab.terms.buyer for tab in tabs if tab.debt}:
+                await self._demand(buyer, urgent=True)
+            while any(tab.debt for tab in tabs):
+                frame = (await updates.get()).frame
+                with suppress(DecodeError):
+                    for update in map(TabUpdate.FromString, frame.payloads):
+                        if (tab := self.find(frame.source, update.id)) is not None and not tab.closed:
+                            await self._count(tab, update)
+        finally:
+            subscription.drain()
 
 
 def _progress(update: TabUpdate) -> tuple[int, ...]:

@@ -36,7 +36,8 @@ from ..transports._interface import Subscription
 from ._buyer import BuyerTab, TabSpeaker
 from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
 from ._model import Listing, Payee, TabTerms, check_amount
-from ._payments import EscrowPayments, Payments
+from ._payments import ChannelPayments, EscrowPayments, Payments
+from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
 
@@ -45,6 +46,8 @@ R = TypeVar("R", bound=Message)
 
 CLOSE_S = 60.0
 """Seconds for which the last payment is repeated."""
+RELEASE_S = 15.0
+"""Seconds for which a seller that has been paid is asked to release the rest of the locked funds."""
 ATTEMPTS = 200
 """How often a call is sent before it must have reached a process that has its tab."""
 REPORT_EVERY = 1024
@@ -69,11 +72,13 @@ async def hire(
 
     Raises:
         ConfigurationError: An argument is invalid, or the seller uses another ledger.
-        Refused: The seller's current price differs from the price in the listing.
+        Refused: The seller has a new price, does not accept the terms, or has settled the tab before the last payment.
+            See the error's `reason`.
         EscrowRefused: An account is missing or has the wrong owner, or the buyer's account cannot cover a payment.
         NoResponders: The seller is not running.
-        DeadlineExceeded: The ledger did not answer. The final payment, at the end of the block, is retried for a minute
-            before this error is raised.
+        DeadlineExceeded: The ledger did not answer, or the seller did not acknowledge a total on a chain. The final
+            payment, at the end of the block, is retried for a minute before this error is raised. The error and
+            `Tab.unconfirmed` state the amount.
     """
     tab = Tab(speaker, listing, limit, payments)
     try:
@@ -105,6 +110,8 @@ class Tab:
         self._speaker = speaker
         self._payer = TabSpeaker(speaker)
         self._payments = payments or EscrowPayments()
+        self._channel = self._payments if isinstance(self._payments, ChannelPayments) else None
+        self._reopens = True  # whether another tab may follow the first one
         self._spent = 0
         self._reserved = 0  # the least price of the calls that wait for their first part
         self._tabs: dict[str, BuyerTab] = {}
@@ -117,6 +124,11 @@ class Tab:
     def paid(self) -> int:
         """The number of ticks paid so far. After the ``async with hire(...)`` block, this is the whole bill."""
         return sum(tab.payment.total for tab in self._tabs.values())
+
+    @property
+    def unconfirmed(self) -> int:
+        """The ticks of the bill that `paid` does not include. The seller may have received some of them."""
+        return sum(tab.unconfirmed for tab in self._tabs.values())
 
     @overload
     def stream(
@@ -153,7 +165,8 @@ class Tab:
 
         Raises:
             BudgetExceeded: The next part would exceed the limit. That part is neither returned nor paid.
-            Refused: The seller has a new price, the buyer's debt is overdue, or one part costs more than `credit`.
+            Refused: The seller has a new price, the buyer's debt is overdue, one part costs more than `credit`, or the
+                tab has expired during the call. See the error's `reason`.
             EscrowRefused: The ledger refused a payment.
             AgentBusError: The other errors of `Node.stream`.
         """
@@ -209,7 +222,9 @@ class Tab:
     async def _usable(self) -> BuyerTab:
         """Return the tab for the next call, and open one if necessary."""
         async with self._opening:
-            if self._current is None:
+            if self._current is None or self._current.ended:
+                if self._tabs and not self._reopens:
+                    raise refused("expired", f"the tab with {self.listing.agent!r} has ended")
                 self._current = await self._open_tab()
             return self._current
 
@@ -221,8 +236,10 @@ class Tab:
             ledger=listing.ledger,
             account=listing.account,
             limit=left,
-            known=list(self._tabs)[-ATTEMPTS:],
+            known=[name for name, tab in self._tabs.items() if not tab.ended][-ATTEMPTS:],
         )
+        if self._channel is not None:
+            asked.payer, asked.lasts_s = await self._channel._propose(listing, left)
         opened = await self._speaker.request(asked, TabOpened, to=listing.agent)
         if (tab := self._tabs.get(opened.id)) is not None:
             tab.replicated = True
@@ -233,11 +250,19 @@ class Tab:
             buyer=self._speaker._port().source,
             seller=listing.agent,
             node=listing.node,
-            payee=Payee(listing.ledger, listing.account),
+            payee=Payee(listing.ledger, opened.account or listing.account),
             limit=left,
         )
-        terms = replace(terms, payer=await self._payments.open(self._payer, terms))
-        tab = self._tabs[terms.id] = BuyerTab(self._payer, self._payments, terms, listing.credit)
+        channel = self._channel if opened.account else None
+        tab = BuyerTab(self._payer, self._payments, replace(terms, payer=asked.payer), listing.credit, channel)
+        try:
+            tab.terms = replace(terms, payer=await self._payments.open(self._payer, terms))
+        except BaseException:
+            if asked.payer:  # The funds may be locked all the same, so the seller is asked to release them.
+                self._tabs[terms.id], tab.ended = tab, True
+                tab.pay()
+            raise
+        self._tabs[terms.id] = tab
         if getattr(self._payments, "locks_funds", False):
             await tab.report(opened=True)  # The seller can then release the funds even if no call follows.
         return tab
@@ -269,26 +294,44 @@ class Tab:
             for call in tab.reading.values():
                 call._interrupt(Closed("this tab is closed. Read the reply within the block of `hire`"))
             tab.reading.clear()
-            tab.arrived = tab.total
+            tab.arrived, tab.ended = tab.total, True
+        settling = asyncio.gather(*(tab.settle() for tab in tabs), return_exceptions=True)
         try:
-            async with asyncio.timeout(CLOSE_S):
-                outcomes = await asyncio.gather(*(tab.settle() for tab in tabs), return_exceptions=True)
-        except TimeoutError:
-            why = next((tab.failure for tab in tabs if tab.failure), "no answer")
-            raise DeadlineExceeded(
-                f"a payment to {self.listing.agent!r} was not confirmed within {CLOSE_S:g} s ({why}). It may have been "
-                "made, although `paid` does not include it. Check the account's balance"
-            ) from None
+            await asyncio.wait([settling], timeout=RELEASE_S)
+            if not settling.done() and self.unconfirmed:
+                await asyncio.wait([settling], timeout=CLOSE_S - RELEASE_S)
+            finished = settling.done()
         finally:
+            settling.cancel()
             if tasks := [tab.task for tab in tabs if tab.task is not None and tab.task.cancel()]:
                 await asyncio.wait(tasks)
+            await asyncio.gather(settling, return_exceptions=True)
             for tab in tabs:
-                await tab.report(closed=True)
+                if not tab.closed:
+                    await tab.report(closed=True)
             with suppress(AgentBusError):
                 await in_loop(self._speaker._port(), self._unsubscribe)
-        for outcome in outcomes:
-            if outcome is not None:
-                raise outcome
+        if unpaid := [tab for tab in tabs if tab.unconfirmed]:
+            raise self._unconfirmed(unpaid)
+        if self._channel is not None and not (finished and not any(tab.refused for tab in tabs)):
+            self._speaker._logger().warning(
+                "a seller did not acknowledge the end of a tab, so coins may stay locked until the seller returns",
+                seller=self.listing.agent,
+                remedy="run `agentbus chain reclaim` after the tab has expired",
+            )
+
+    def _unconfirmed(self, tabs: list[BuyerTab]) -> Exception:
+        amount = f"{self.unconfirmed} ticks to {self.listing.agent!r}"
+        error = next((tab.failure for tab in tabs if tab.refused), None)
+        if error is None:
+            why = next((tab.failure for tab in tabs if tab.failure), "no answer")
+            return DeadlineExceeded(
+                f"a payment of {amount} was not confirmed within {CLOSE_S:g} s ({why}). It may have been made, "
+                "although `paid` does not include it. Check the account's balance"
+            )
+        if isinstance(error, Refused) and error.reason == "settled":
+            return refused("settled", f"a payment of {amount} was not confirmed: {error}. Pay it in another way")
+        return error
 
     async def _unsubscribe(self) -> None:
         if self._subscription is not None:
@@ -375,7 +418,8 @@ class TabAnswer(Generic[R]):
                 tab, attempts = self._on, attempts + 1
                 await self._leave(report=False)
                 if tab is None or self._cost or attempts == ATTEMPTS:
-                    raise Refused(f"{self._tab.listing.agent!r} does not accept its own tabs. Check its log") from None
+                    text = f"{self._tab.listing.agent!r} does not accept its own tabs. Check its log"
+                    raise refused("no tab", text) from None
                 self._tab._unknown(tab)
             except AgentBusError:
                 await self._leave(report=True)
@@ -385,7 +429,9 @@ class TabAnswer(Generic[R]):
     async def _send(self) -> None:
         owner, listing = self._tab, self._tab.listing
         owner._admit()
-        tab = owner._current or await owner._usable()
+        tab = owner._current
+        if tab is None or tab.ended:
+            tab = await owner._usable()
         if tab.refused:
             await tab.settle()  # the account may have been filled meanwhile
         owner._admit()  # other calls may have started meanwhile
@@ -446,5 +492,7 @@ class TabAnswer(Generic[R]):
         await self._answer.__aexit__()
         if tab.reading.pop(self._number, None) is not None:
             tab.arrived += self._cost
-            if report or self._number % REPORT_EVERY == REPORT_EVERY - 1:
+            if tab.ended:
+                tab.pay()
+            elif report or self._number % REPORT_EVERY == REPORT_EVERY - 1:
                 await tab.report()

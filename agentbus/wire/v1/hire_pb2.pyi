@@ -26,20 +26,22 @@ class FindListings(_message.Message):
 class HireListings(_message.Message):
     __slots__ = ("behaviors", "node", "ledger", "account")
     class Behavior(_message.Message):
-        __slots__ = ("name", "description", "request", "reply", "parts", "price")
+        __slots__ = ("name", "description", "request", "reply", "parts", "price", "features")
         NAME_FIELD_NUMBER: _ClassVar[int]
         DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         REPLY_FIELD_NUMBER: _ClassVar[int]
         PARTS_FIELD_NUMBER: _ClassVar[int]
         PRICE_FIELD_NUMBER: _ClassVar[int]
+        FEATURES_FIELD_NUMBER: _ClassVar[int]
         name: str
         description: str
         request: str
         reply: str
         parts: bool
         price: HirePrice
-        def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., price: _Optional[_Union[HirePrice, _Mapping]] = ...) -> None: ...
+        features: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., price: _Optional[_Union[HirePrice, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
     BEHAVIORS_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEDGER_FIELD_NUMBER: _ClassVar[int]
@@ -51,28 +53,34 @@ class HireListings(_message.Message):
     def __init__(self, behaviors: _Optional[_Iterable[_Union[HireListings.Behavior, _Mapping]]] = ..., node: _Optional[str] = ..., ledger: _Optional[str] = ..., account: _Optional[str] = ...) -> None: ...
 
 class OpenTab(_message.Message):
-    __slots__ = ("behavior", "price", "ledger", "account", "limit", "known")
+    __slots__ = ("behavior", "price", "ledger", "account", "limit", "known", "payer", "lasts_s")
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
     PRICE_FIELD_NUMBER: _ClassVar[int]
     LEDGER_FIELD_NUMBER: _ClassVar[int]
     ACCOUNT_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
+    PAYER_FIELD_NUMBER: _ClassVar[int]
+    LASTS_S_FIELD_NUMBER: _ClassVar[int]
     behavior: str
     price: HirePrice
     ledger: str
     account: str
     limit: int
     known: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, behavior: _Optional[str] = ..., price: _Optional[_Union[HirePrice, _Mapping]] = ..., ledger: _Optional[str] = ..., account: _Optional[str] = ..., limit: _Optional[int] = ..., known: _Optional[_Iterable[str]] = ...) -> None: ...
+    payer: str
+    lasts_s: int
+    def __init__(self, behavior: _Optional[str] = ..., price: _Optional[_Union[HirePrice, _Mapping]] = ..., ledger: _Optional[str] = ..., account: _Optional[str] = ..., limit: _Optional[int] = ..., known: _Optional[_Iterable[str]] = ..., payer: _Optional[str] = ..., lasts_s: _Optional[int] = ...) -> None: ...
 
 class TabOpened(_message.Message):
-    __slots__ = ("id", "secret")
+    __slots__ = ("id", "secret", "account")
     ID_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    ACCOUNT_FIELD_NUMBER: _ClassVar[int]
     id: str
     secret: bytes
-    def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ...) -> None: ...
+    account: str
+    def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ..., account: _Optional[str] = ...) -> None: ...
 
 class TabUpdate(_message.Message):
     __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed", "payer")
@@ -96,6 +104,18 @@ class TabUpdate(_message.Message):
     payer: str
     def __init__(self, id: _Optional[str] = ..., calls: _Optional[int] = ..., open: _Optional[_Iterable[int]] = ..., arrived: _Optional[int] = ..., payment: _Optional[int] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., closed: bool = ..., payer: _Optional[str] = ...) -> None: ...
 
+class ConfirmTab(_message.Message):
+    __slots__ = ("update",)
+    UPDATE_FIELD_NUMBER: _ClassVar[int]
+    update: TabUpdate
+    def __init__(self, update: _Optional[_Union[TabUpdate, _Mapping]] = ...) -> None: ...
+
+class TabConfirmed(_message.Message):
+    __slots__ = ("ended",)
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    ended: bool
+    def __init__(self, ended: bool = ...) -> None: ...
+
 class PaymentDue(_message.Message):
     __slots__ = ("urgent",)
     URGENT_FIELD_NUMBER: _ClassVar[int]
@@ -103,21 +123,25 @@ class PaymentDue(_message.Message):
     def __init__(self, urgent: bool = ...) -> None: ...
 
 class RunChunk(_message.Message):
-    __slots__ = ("program", "input", "fuel", "memory")
+    __slots__ = ("program", "input", "fuel", "memory", "features")
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
     INPUT_FIELD_NUMBER: _ClassVar[int]
     FUEL_FIELD_NUMBER: _ClassVar[int]
     MEMORY_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     program: str
     input: bytes
     fuel: int
     memory: int
-    def __init__(self, program: _Optional[str] = ..., input: _Optional[bytes] = ..., fuel: _Optional[int] = ..., memory: _Optional[int] = ...) -> None: ...
+    features: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, program: _Optional[str] = ..., input: _Optional[bytes] = ..., fuel: _Optional[int] = ..., memory: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ChunkResult(_message.Message):
-    __slots__ = ("output", "trap")
+    __slots__ = ("output", "trap", "features")
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
     TRAP_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     output: bytes
     trap: str
-    def __init__(self, output: _Optional[bytes] = ..., trap: _Optional[str] = ...) -> None: ...
+    features: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, output: _Optional[bytes] = ..., trap: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -1,0 +1,177 @@
+"""Ends the tabs in a seller's folder: collects each total, and releases the rest of the coins.
+
+All that a tab needs for its end is in the folder, so any process of the seller can end it. A tab is *served* while a
+process works on it. A tab that has lost its process is an *orphan*, and stays open for a while, so that its buyer can
+still pay.
+
+Invariant: a total is acknowledged only while the record is open, and the record is closed before the rest is released.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+from ..agents._handler_context import Context
+from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, UnknownTab, said
+from ..hire._refusals import refused
+from ..hire._seller import LAPSE_S
+from ._payment_channels import RELEASE_GAS, TabsContract
+from ._signed_totals import SignedTotals, TabRecord
+
+# pyright: reportPrivateUsage=false
+
+ORPHAN_S = 60.0
+"""Seconds for which the buyer of an orphan is asked to pay, before the tab is settled."""
+WATCH_S = 3600.0
+"""Seconds for which the seller searches the chain for a recorded tab, because its transaction may be late."""
+STOP_S = 2.5
+"""Seconds for which a seller that stops waits for blocks. Its transactions also run without the seller."""
+AT_ONCE = 32
+"""The number of tabs that `recover` settles concurrently."""
+
+
+class Settlement:
+    """The tabs of one seller in one contract.
+
+    Attributes:
+        served: The tabs that this process has accepted and not yet closed. It holds their locks.
+        orphans: The record of each orphan, and when this process found it.
+    """
+
+    def __init__(self, contract: TabsContract, folder: SignedTotals) -> None:
+        self.folder = folder
+        self.served: set[bytes] = set()
+        self.orphans: dict[bytes, tuple[TabRecord, float]] = {}
+        self._contract = contract
+        self._next_search: dict[bytes, float] = {}
+
+    async def confirm(self, name: bytes, buyer: str, total: int, signature: bytes, *, closed: bool) -> bool:
+        """Store a valid total in wei. See `ChannelPayments._confirm`. Raises `OSError`."""
+        record = self.folder.record(name)
+        if record is None or record.buyer != buyer:
+            raise UnknownTab(f"this process of the seller has no such tab of {buyer!r}")
+        if not record.wei and not total and not closed:  # Another process may be about to accept the tab.
+            return record.closed
+        if record.closed:
+            if total > self.folder.read(name)[0]:
+                raise refused("settled", "the seller is already settling this tab")
+            return True
+        served = name in self.served
+        if not served and not self.folder.claim(name):
+            raise UnknownTab("another process of the seller has this tab")
+        try:
+            if self.folder.record(name) != record:
+                raise Busy("another process of the seller has just changed this tab. Try again")
+            await self._store(name, record, total, signature)
+            if closed:
+                await asyncio.to_thread(self.folder.write_record, name, replace(record, closed=True))
+        finally:
+            if not served:
+                self.folder.unclaim(name)
+        return not served
+
+    async def _store(self, name: bytes, record: TabRecord, total: int, signature: bytes) -> None:
+        stored = self.folder.read(name)
+        if total > record.wei:
+            raise refused("terms", f"the total exceeds the tab's {record.wei} wei")
+        if total > stored[0] and time.time() > record.until and total > (await self._contract.state(name)).amount:
+            raise refused("settled", "the buyer has reclaimed this tab")
+        if total > stored[0] or not self.folder.is_saved(name):
+            await asyncio.to_thread(self.folder.write, name, *max(stored, (total, signature)))
+
+    async def close(self, ctx: Context, name: bytes, *, stop_at: float | None = None, release: bool = True) -> None:
+        """End a tab unless another task has its lock. After a failure, `recover` tries again."""
+        try:
+            if name in self.served:
+                self.served.remove(name)
+            elif not self.folder.claim(name):
+                return
+            try:
+                await self._settle(ctx, name, stop_at, release=release)
+            finally:
+                self.folder.unclaim(name)
+        except (AgentBusError, OSError) as error:  # One bad tab must not block the others.
+            ctx.log.error("could not settle a tab", tab=f"0x{name.hex()}", error=said(error))
+
+    async def recover(self, ctx: Context) -> None:
+        """End each recorded tab that is due."""
+        due = self._due(ctx)
+        for start in range(0, len(due), AT_ONCE):
+            await asyncio.gather(*(self.close(ctx, name) for name in due[start : start + AT_ONCE]))
+
+    async def stop(self, ctx: Context, paid: Iterable[bytes], unpaid: Iterable[bytes]) -> None:
+        """Send all transactions without waiting for one another, because a stop has only a few seconds."""
+        stop_at = asyncio.get_running_loop().time() + STOP_S
+        release = dict.fromkeys([*paid, *self._due(ctx)], True) | dict.fromkeys(unpaid, False)
+        await asyncio.gather(*(self.close(ctx, name, stop_at=stop_at, release=each) for name, each in release.items()))
+
+    def _due(self, ctx: Context) -> list[bytes]:
+        """Return the tabs that should end now, and update `orphans`."""
+        now, due, known = time.time(), list[bytes](), self.orphans
+        self.orphans = {}
+        try:
+            for name in self.folder.unclaimed():
+                record = self.folder.record(name)
+                if record is None or record.closed or (not record.wei and now >= record.created + LAPSE_S):
+                    due.append(name)
+                elif record.wei and self.folder.claim(name):
+                    self.folder.unclaim(name)
+                    _, found = self.orphans[name] = known.get(name, (record, now))
+                    if now >= min(found + ORPHAN_S, record.until):
+                        due.append(name)
+        except OSError as error:
+            ctx.log.error("could not read the tabs in the folder", error=said(error))
+        self._next_search = {name: at for name, at in self._next_search.items() if at > now}
+        return [name for name in due if name not in self._next_search]
+
+    async def _settle(self, ctx: Context, name: bytes, stop_at: float | None, *, release: bool) -> None:
+        """Collect the total and release the rest. Steps that have already run are skipped."""
+        contract, record, wait = self._contract, self.folder.record(name), stop_at is None
+        if release and record is not None and not record.closed:
+            with suppress(OSError):  # A full disk must not keep the coins locked. It cannot take a total either.
+                await asyncio.to_thread(self.folder.write_record, name, replace(record, closed=True))
+        total, signature = self.folder.read(name)
+        if wait:
+            await contract.check()
+        state = await contract.state(name)
+        if total and not state.expiry:
+            raise ChainFailed("the chain does not have this tab. Check that the endpoint is up to date")
+        if not state.expiry and record is not None and (age_s := time.time() - record.created) < WATCH_S:
+            self._next_search[name] = time.time() + age_s / 10
+            return
+        if total > state.amount:
+            ctx.log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
+        elif total > state.collected:
+            await contract.collect(name, total, signature, wait=wait)
+        if not release:
+            return
+        if state.seller == contract.chain.address and state.amount > max(total, state.collected):
+            await self._release(ctx, name, state.buyer, wait=wait)
+        if stop_at is None or await self._is_empty_by(name, stop_at):
+            self.folder.remove(name)
+
+    async def _is_empty_by(self, name: bytes, deadline: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                while True:
+                    state = await self._contract.state(name, confirmed=True)
+                    if state.expiry and state.amount == state.collected:
+                        return True
+                    await asyncio.sleep(0.25)
+        return False
+
+    async def _release(self, ctx: Context, name: bytes, buyer: str, *, wait: bool) -> None:
+        """Return the rest. A buyer's account may run code at the seller's expense, so it gets one cheap attempt."""
+        if not await self._contract.chain._code(buyer):
+            await self._contract.send("release", name, wait=wait)
+            return
+        try:
+            await self._contract.send("release", name, gas=RELEASE_GAS, wait=wait)
+        except ChainUnavailable:
+            raise
+        except ChainFailed as error:
+            ctx.log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=said(error))

@@ -1,0 +1,143 @@
+"""The tabs of one job, which together never lock more than the job's limit.
+
+If the payment method locks funds, each provider gets a tab for a share of the limit, and a new tab when it has spent
+that share. Half of the limit is held back at first, because the share of a provider that dies stays locked.
+
+Invariant: the limits of all tabs, minus the funds that providers have released, are at most the job's limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from itertools import count
+
+from .._backoff import backoff_s
+from ..agents._handler_context import Context
+from ..errors import AgentBusError, ChainFailed
+from ..runtime._node import Node
+from ._model import Listing
+from ._payments import Payments
+from ._tab import Tab
+
+# pyright: reportPrivateUsage=false
+
+TAKE_BACK_S = 120.0
+"""Seconds for which a job that has no funds left waits for a provider to release some."""
+
+
+def price_of(listing: Listing) -> int:
+    return listing.call + listing.part
+
+
+class JobTabs:
+    """Opens, replaces and closes the tabs of a job with `size` chunks.
+
+    Attributes:
+        locks_funds: Whether a provider needs `fund` before it can get work.
+    """
+
+    def __init__(
+        self, speaker: Node | Context, offers: dict[str, Listing], size: int, limit: int, payments: Payments | None
+    ) -> None:
+        self.locks_funds = bool(getattr(payments, "locks_funds", False))
+        self._speaker = speaker
+        self._offers = offers
+        self._size = size
+        self._limit = self._free = limit
+        self._payments = payments
+        self._current: dict[str, Tab] = {}
+        self._closing: dict[Tab, asyncio.Task[None]] = {}
+        self._unreleased: list[Tab] = []
+
+    @property
+    def paid(self) -> int:
+        return sum(tab.paid for tab in (*self._current.values(), *self._closing))
+
+    @property
+    def locked(self) -> int:
+        """The unspent ticks in closed tabs that were not released."""
+        return sum(tab.limit - tab._spent for tab in self._unreleased)
+
+    def ready(self, name: str) -> bool:
+        """Whether a provider can be paid for another run."""
+        return not self.locks_funds or name in self._current
+
+    def allocate(self, name: str) -> Tab | None:
+        """Set a share aside, and return its tab for `fund`. Returns None if too little of the limit is free."""
+        price = price_of(self._offers[name])
+        runs = min(max(1, self._limit // (2 * len(self._offers) * price)), self._size, self._free // price)
+        if not runs:
+            return None
+        self._free -= runs * price
+        tab = Tab(self._speaker, self._offers[name], runs * price, self._payments)
+        tab._reopens = False
+        return tab
+
+    async def fund(self, tab: Tab) -> None:
+        """Lock the share of a tab."""
+        try:
+            await tab._open()
+        except BaseException as error:
+            if not tab._tabs or (isinstance(error, ChainFailed) and not error.retryable):  # Nothing was locked.
+                self._free += tab.limit
+            else:
+                self._unreleased.append(tab)
+            self._close(tab)
+            raise
+        self._current[tab.listing.agent] = tab
+
+    async def tab(self, name: str) -> Tab:
+        """Return the tab for a run at a provider that is `ready`."""
+        if name not in self._current:
+            self._current[name] = Tab(self._speaker, self._offers[name], self._limit, self._payments)
+            await self._current[name]._open()
+        return self._current[name]
+
+    def run_ended(self, name: str, *, retire: bool) -> None:
+        """Close a provider's tab if its share is spent, or if the tab is of no more use."""
+        tab = self._current.get(name)
+        if self.locks_funds and tab is not None and (retire or tab._spent >= tab.limit):
+            del self._current[name]
+            self._close(tab)
+            if tab._spent < tab.limit:
+                self._unreleased.append(tab)
+
+    def stop_paying(self, name: str) -> None:
+        if name in self._current:
+            self._current[name]._stop_paying()
+
+    def _close(self, tab: Tab) -> None:
+        self._closing[tab] = asyncio.create_task(tab._close(), name=f"close the tab with {tab.listing.agent}")
+
+    async def take_back(self) -> bool:
+        """Close all tabs while no run is under way. Return whether a provider has released unspent funds."""
+        for name in list(self._current):
+            self.run_ended(name, retire=True)
+        before, steps = self._free, count()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(TAKE_BACK_S):
+                while self._unreleased and self._free == before:
+                    await asyncio.sleep(backoff_s(next(steps), 0.05, 1.0))
+                    for tab in list(self._unreleased):
+                        with suppress(AgentBusError):  # The chain is asked again.
+                            await self._count_released(tab)
+        return self._free > before
+
+    async def _count_released(self, tab: Tab) -> None:
+        if tab._channel is None:  # Other payment methods do not report a release.
+            collected = tab._spent if self._closing[tab].done() else None
+        else:
+            collected = await tab._channel._settled(next(iter(tab._tabs.values())).terms)
+        if collected is not None:
+            self._unreleased.remove(tab)
+            self._free += tab.limit - collected
+
+    async def close(self) -> None:
+        """Pay and close all tabs. A failure is only logged, because the job's results are worth more."""
+        while self._current:
+            self._close(self._current.popitem()[1])
+        outcomes = await asyncio.gather(*self._closing.values(), return_exceptions=True)
+        for tab, error in zip(self._closing, outcomes, strict=True):
+            if error is not None:
+                self._speaker.log.error("could not pay a provider", provider=tab.listing.agent, error=str(error))
