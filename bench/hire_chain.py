@@ -6,6 +6,7 @@ The chain makes a block every 2 s. All links to the chain, and the sellers' link
 
 # The helpers of the tests have no annotations, and the benchmark reads the contract directly.
 # pyright: basic
+# ruff: noqa: ASYNC110
 
 from __future__ import annotations
 
@@ -96,7 +97,7 @@ async def sell(broker: str, endpoint: str, address: str) -> None:
 
 
 async def account(direct: Chain, endpoint: str, name: str) -> Chain:
-    Path(f"{name}.key").write_text(os.urandom(32).hex())
+    await asyncio.to_thread(Path(f"{name}.key").write_text, os.urandom(32).hex())
     chain = Chain(endpoint, key=f"{name}.key")
     await direct._rpc.web3.provider.make_request("anvil_setBalance", [chain.address, hex(10**20)])
     return chain

@@ -17,6 +17,7 @@ from functools import cache
 from importlib.resources import files
 from itertools import count
 from math import inf
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Protocol
 
 from .._backoff import backoff_s
@@ -228,25 +229,29 @@ class Chain:
     async def _fees(self) -> dict[str, int]:
         """Return the current fees. The cap leaves room for the base fee to double."""
         ask, eth = self._rpc.ask, self._eth
-        base, price = (await ask(eth.get_block("latest"))).get("baseFeePerGas"), await ask(eth.gas_price)
-        if base is None:
+        block, price = await asyncio.gather(ask(eth.get_block("latest")), ask(eth.gas_price))
+        if (base := block.get("baseFeePerGas")) is None:
             return {"gasPrice": price}
         return {"maxFeePerGas": 2 * base + (tip := max(0, price - base)), "maxPriorityFeePerGas": tip}
 
     async def _prepare(self, call: dict[str, Any]) -> dict[str, Any]:
         """Return all fields of a transaction except its nonce."""
-        chain_id, fees = await self.id(), await self._fees()
+        chain_id, fees, gas = await asyncio.gather(self.id(), self._fees(), self._estimate(call))
+        failed = isinstance(gas, ChainFailed)  # Some endpoints refuse an estimate if the account cannot pay.
+        await self._check_coins(call["value"] + (MAX_GAS if failed else gas) * _price(fees))
+        if failed:
+            raise gas
+        return {**call, **fees, "gas": gas, "chainId": chain_id}
+
+    async def _estimate(self, call: dict[str, Any]) -> int | ChainFailed:
         try:
-            gas = (
+            return (
                 call.get("gas") or await self._rpc.ask(self._eth.estimate_gas({**call, "from": self.address})) * 5 // 4
             )
         except ChainUnavailable:
             raise
-        except ChainFailed:  # Some endpoints refuse an estimate if the account cannot pay.
-            await self._check_coins(call["value"] + MAX_GAS * _price(fees))
-            raise
-        await self._check_coins(call["value"] + gas * _price(fees))
-        return {**call, **fees, "gas": gas, "chainId": chain_id}
+        except ChainFailed as error:
+            return error
 
     async def _number(self, call: dict[str, Any], fields: dict[str, Any]) -> SignedTransaction:
         """Sign a transaction with the first free nonce. The key must be locked."""
@@ -260,7 +265,7 @@ class Chain:
         return transaction
 
     def _sign(self, transaction: SignedTransaction) -> None:
-        transaction.raw, transaction.signed_s = self._key.sign_transaction(transaction.fields), time.monotonic()
+        transaction.raw, transaction.signed_s = self._key.sign_transaction(transaction.fields), monotonic()
         transaction.hashes.append(self._rpc.web3.keccak(transaction.raw))
 
     async def _finish(self, transaction: SignedTransaction, *, wait: bool) -> Any:
@@ -305,9 +310,9 @@ class Chain:
             if (receipt := await self._rpc.find(self._eth.get_transaction_receipt(each))) is not None:
                 transaction.received, transaction.refusal = True, None
                 return receipt
-        if time.monotonic() >= transaction.resend_s:
-            transaction.offered, transaction.resend_s = True, time.monotonic() + RESEND_S
-            if transaction.received and time.monotonic() >= transaction.signed_s + STUCK_S:
+        if monotonic() >= transaction.resend_s:
+            transaction.offered, transaction.resend_s = True, monotonic() + RESEND_S
+            if transaction.received and monotonic() >= transaction.signed_s + STUCK_S:
                 await self._raise_fee(transaction)
             transaction.refusal = await self._offer(transaction)
             transaction.received = transaction.received or transaction.refusal is None

@@ -59,6 +59,7 @@ class Settlement:
         if record.closed:
             if total > self.folder.read(name)[0]:
                 raise refused("settled", "the seller is already settling this tab")
+            await self._store(name, record, total, signature)
             return True
         served = name in self.served
         if not served and not self.folder.claim(name):

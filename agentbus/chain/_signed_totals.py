@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from .._file_operations import open_locked, replace_file, sync_path, unlock
@@ -47,6 +47,7 @@ class SignedTotals:
         self._folder = folder
         self._locks: dict[bytes, int] = {}
         self._newest: dict[bytes, tuple[int, bytes]] = {}  # The totals that are not on the disk, which may be full.
+        self._closed: set[bytes] = set()  # The tabs that were closed, even if the disk has refused that.
 
     def unclaimed(self) -> list[bytes]:
         """Return the names of the tabs that this object has not claimed."""
@@ -77,15 +78,18 @@ class SignedTotals:
         return name not in self._newest
 
     def write_record(self, name: bytes, record: TabRecord) -> None:
+        if record.closed:
+            self._closed.add(name)
         replace_file(self._path(name, "tab"), json.dumps(asdict(record)).encode())
         sync_path(self._folder)
 
     def record(self, name: bytes) -> TabRecord | None:
         """Return a tab's record, or None if it is missing or damaged."""
         try:
-            return TabRecord(**json.loads(self._path(name, "tab").read_bytes()))
+            record = TabRecord(**json.loads(self._path(name, "tab").read_bytes()))
         except (FileNotFoundError, ValueError, TypeError):
             return None
+        return replace(record, closed=True) if name in self._closed else record
 
     def read(self, name: bytes) -> tuple[int, bytes]:
         """Return a tab's total in wei and its signature. The total is 0 before the first payment."""
@@ -104,6 +108,7 @@ class SignedTotals:
 
     def remove(self, name: bytes) -> None:
         self._newest.pop(name, None)
+        self._closed.discard(name)
         for suffix in ("tab", "json", "lock"):
             self._path(name, suffix).unlink(missing_ok=True)
 

@@ -75,9 +75,10 @@ class JobTabs:
         return tab
 
     async def fund(self, tab: Tab) -> None:
-        """Lock the share of a tab."""
+        """Lock the share of a tab, and wait until the provider has checked it."""
         try:
             await tab._open()
+            await (await tab._usable()).settle()
         except BaseException as error:
             if not tab._tabs or (isinstance(error, ChainFailed) and not error.retryable):  # Nothing was locked.
                 self._free += tab.limit

@@ -271,6 +271,9 @@ class Seller:
         if tab is None or tab.closed:
             return await self._store(self.channel, buyer, update, update.payer)
         await self._count(tab, update)
+        if tab.expires_s is None and not update.closed:
+            with suppress(AgentBusError):  # The next call receives this error.
+                await self._accept(tab, update.payer)
         async with tab.lock:
             return await self._store(self.channel, buyer, update, update.payer) or not tab.usable(self.now())
 

@@ -17,7 +17,8 @@ GAS = 600_000
 
 class LocalChain:
     """Attributes:
-    faults: Maps a method to what happens to its next requests: "request lost", "answer lost" or "forgotten".
+    faults: Maps a method to what happens to its next requests: "request lost", "answer lost", "forgotten" or
+        "rate limit".
     away: Whether every request gets the HTTP status 503.
     sent: The signed transactions that have arrived.
     log_span: The most blocks in one search for events.
@@ -81,6 +82,8 @@ class LocalChain:
         fault = self.faults[method].pop(0) if self.faults.get(method) else None
         if self.away:
             return None
+        if fault == "rate limit":
+            return {"status": 429}
         if method == "eth_sendRawTransaction":
             self.sent.append(params[0])
         if fault in ("request lost", "forgotten"):
@@ -118,7 +121,7 @@ def local_chain():
         def do_POST(self):
             asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             answer = chain.answer(asked["method"], asked["params"])
-            self.send_response(503 if answer is None else 200)
+            self.send_response(503 if answer is None else answer.pop("status", 200))
             self.end_headers()
             self.wfile.write(json.dumps({"jsonrpc": "2.0", "id": asked["id"], **(answer or {})}).encode())
 

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import rlp
 
 from agentbus.chain import Chain, _client
 from agentbus.chain._client import DeployedContract
@@ -56,6 +57,19 @@ async def test_a_transaction_that_timed_out_is_finished_before_the_next(evm, tmp
     assert len(evm.gas()) == transactions
 
 
+async def test_a_stuck_transaction_gets_higher_fees_up_to_the_maximum(evm, tmp_path, monkeypatch):
+    monkeypatch.setattr(_client, "RESEND_S", 0.0)
+    monkeypatch.setattr(_client, "STUCK_S", 0.0)
+    monkeypatch.setattr(_client, "backoff_s", lambda *_: 0.0)
+    chain = evm.client(tmp_path / "key", max_fee_factor=2)
+    evm.faults[SEND] = ["forgotten"] * 5
+    await DeployedContract(chain, "anchor", await chain.deploy("anchor")).check()
+    versions = [rlp.decode(bytes.fromhex(raw[4:])) for raw in evm.sent]
+    assert {version[1] for version in versions} == {b""}, "all versions have the nonce 0"
+    caps = [int.from_bytes(version[3]) for version in versions]
+    assert [round(cap / caps[0], 2) for cap in caps] == [1, 1.25, 1.56, 1.95, 1.95, 1.95]
+
+
 async def test_a_transaction_waits_for_its_confirmations(evm, tmp_path):
     deploying = asyncio.create_task(evm.client(tmp_path / "key", confirmations=2).deploy("anchor"))
     evm.faults["eth_blockNumber"] = polls = [None, None]
@@ -81,7 +95,7 @@ async def test_a_private_chain_may_have_signed_blocks_and_free_gas(evm, tmp_path
         "eth_gasPrice": lambda _: "0x0",
     }
     poor = evm.client(tmp_path / "poor", coins=0)
-    assert (await poor._sign({"data": "0x00", "value": 0})).raw
+    assert (await poor._prepare({"data": "0x00", "value": 0}))["maxFeePerGas"] == 0
 
 
 async def test_the_wrong_chain_and_the_wrong_contract_are_refused(evm, tmp_path):

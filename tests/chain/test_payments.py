@@ -10,11 +10,11 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Agent, Message, Node, Refused, rpc
-from agentbus.chain import Chain, ChainPayments, _client, _payments, _signed_totals, reclaim
+from agentbus.chain import Chain, ChainPayments, _client, _payments, _settlement, _signed_totals, reclaim
 from agentbus.chain._payment_channels import TabsContract, _id
 from agentbus.cli import main
-from agentbus.errors import AgentBusError, Busy, ChainFailed, ConfigurationError
-from agentbus.hire import Payment, _seller, hire, listings, priced
+from agentbus.errors import AgentBusError, Busy, ChainFailed, ConfigurationError, DeadlineExceeded
+from agentbus.hire import Outcome, Payment, Provider, _seller, _tab, compute, hire, listings, priced
 from tests.waiting import until
 
 
@@ -33,6 +33,18 @@ class Shop(Agent):
         return asked
 
 
+class Lender(Shop):
+    @rpc(Echo, Echo)
+    @priced(call=10, credit=10_000)
+    async def echo(self, asked, ctx):
+        return asked
+
+
+class Copier(Provider):
+    async def execute(self, program, chunk, fuel, memory, ctx):
+        return Outcome(chunk)
+
+
 @dataclass
 class Market:
     buyer: Chain
@@ -46,6 +58,19 @@ class Market:
         async with Node("memory://", agents=[shop]) as node:
             yield shop, node, (await listings(node, Echo, to="shop"))[0]
 
+    def lender(self, url, chain=None):
+        shop = Lender(ChainPayments(chain or self.seller, self.address, folder=self.folder))
+        return Node(url, agents={"shop": shop}, drain_s=60)
+
+    @asynccontextmanager
+    async def tab(self, url, calls):
+        async with Node(url, name="anna") as node:
+            [listing] = await listings(node, Echo, to="shop")
+            async with hire(node, listing, limit=1000, payments=ChainPayments(self.buyer, self.address)) as tab:
+                for _ in range(calls):
+                    await tab.request(Echo(), Echo)
+                yield tab
+
     def files(self):
         return sorted(path.suffix for path in self.folder.glob("*/[0-9a-f]*"))
 
@@ -57,7 +82,9 @@ class Market:
 
 
 @pytest.fixture
-async def market(evm, tmp_path):
+async def market(evm, tmp_path, monkeypatch):
+    monkeypatch.setattr(_seller, "STOP_WAIT_S", 30.0)
+    monkeypatch.setattr(_settlement, "STOP_S", 30.0)
     buyer, seller = evm.client(tmp_path / "buyer"), evm.client(tmp_path / "seller")
     address = await seller.deploy("tabs")
     evm.sent.clear()
@@ -102,7 +129,7 @@ async def test_the_seller_collects_from_a_buyer_that_has_vanished(evm, market, m
 async def test_the_seller_releases_the_tab_of_a_buyer_that_vanished_before_its_first_call(evm, market, monkeypatch):
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments):
-        await until(market.files)
+        await until(lambda: shop.payments._tabs.served)
         monkeypatch.setattr(_seller, "LAPSE_S", 0.0)
         await shop.__seller__.sweep()
         await settled(evm, market, 2)
@@ -114,10 +141,13 @@ async def test_a_total_survives_a_full_disk_and_an_unavailable_chain(evm, market
 
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
+        await until(lambda: shop.payments._tabs.served)
         monkeypatch.setattr(_signed_totals, "replace_file", full)
         await tab.request(Echo(), Echo)
         seller, terms = shop.__seller__, tab._current.terms
         await until(lambda: seller.find(terms.buyer, terms.id).counted.total == 10)
+        await until(lambda: tab._current.failure)
+        assert (tab.paid, tab.unconfirmed) == (0, 10)
         evm.away = True
         await seller.stop()
         evm.away = False
@@ -133,12 +163,13 @@ async def test_the_seller_needs_time_and_coins_to_settle_all_its_tabs(evm, marke
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as first:
         await first.request(Echo(), Echo)
-        async with hire(node, listing, limit=1000, payments=payments) as second:
-            with pytest.raises(Refused, match="needs 100120 s"):
-                await second.request(Echo(), Echo)
-            monkeypatch.setattr(_payments, "SETTLE_GAS", 10**20)
-            with pytest.raises(Busy, match="cannot use the chain"):
-                await shop.payments.accept(shop.__seller__._ctx, second._current.terms)
+        with pytest.raises(Refused, match="needs 100120 s") as raised:
+            async with hire(node, listing, limit=1000, payments=payments):
+                pass
+        assert (raised.value.reason, len(evm.sent)) == ("terms", 1), "nothing is locked for a refused tab"
+        monkeypatch.setattr(_payments, "SETTLE_GAS", 10**20)
+        with pytest.raises(Busy, match="cannot use the chain"):
+            await shop.payments.accept(shop.__seller__._ctx, first._current.terms)
     assert shop.calls == 1
 
 
@@ -158,25 +189,120 @@ async def test_a_buyer_that_burns_gas_costs_the_seller_one_cheap_transaction(evm
 
 
 @pytest.mark.slow
-async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market):
+async def test_a_restarted_seller_collects_the_totals_in_its_folder(evm, market, monkeypatch):
+    monkeypatch.setattr(_settlement, "ORPHAN_S", 0.0)
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (_, node, listing), hire(node, listing, limit=1000, payments=payments) as tab:
         await tab.request(Echo(), Echo)
         await until(lambda: ".json" in market.files())
         crashed = shutil.copytree(market.folder, market.folder.with_name("crashed"))
         evm.away = True
-    assert market.files() == [".json", ".lock"]
+    assert market.files() == [".json", ".lock", ".tab"]
     evm.away, market.folder = False, crashed
     async with market.open():
         await settled(evm, market, 3)
     assert await market.tabs() == [(10, 10)]
 
 
+@pytest.mark.slow
+async def test_a_stopping_seller_is_paid_and_settles_all_tabs(evm, market, url):
+    async with market.lender(url) as store, market.tab(url, 4) as first, market.tab(url, 2) as second:
+        await store.stop()
+        assert await market.tabs() == [(40, 40), (20, 20)]
+    assert (first.paid, second.paid, market.files()) == (40, 20, [])
+
+
+@pytest.mark.slow
+async def test_a_restarted_seller_acknowledges_a_tab_from_its_folder(evm, market, url, monkeypatch):
+    monkeypatch.setattr(_seller.Seller, "_receive_last_payments", lambda *_: asyncio.sleep(0))  # The buyer is away.
+    async with market.lender(url) as old, market.tab(url, 4) as tab:
+        await old.stop()
+        assert (tab.paid, await market.tabs()) == (0, [(1000, 0)])
+        async with market.lender(url):
+            await tab.request(Echo(), Echo)
+            await until(lambda: tab.paid == 40)
+            await tab._close()
+            await settled(evm, market, 6)
+    assert (tab.paid, await market.tabs()) == (50, [(40, 40), (10, 10)])
+
+
+async def test_a_total_that_is_not_acknowledged_is_not_paid(market, url, monkeypatch):
+    monkeypatch.setattr(_seller.Seller, "_receive_last_payments", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr(_tab, "RELEASE_S", 0.1)
+    monkeypatch.setattr(_tab, "CLOSE_S", 0.2)
+    with pytest.raises(DeadlineExceeded, match="a payment of 40 ticks"):
+        async with market.lender(url) as store, market.tab(url, 4) as tab:
+            await store.stop()
+    assert (tab.paid, tab.unconfirmed) == (0, 40)
+
+
+@pytest.mark.slow
+async def test_the_last_total_is_repeated_until_the_seller_is_back(evm, market, url, monkeypatch):
+    monkeypatch.setattr(_seller.Seller, "_receive_last_payments", lambda *_: asyncio.sleep(0))
+    async with market.lender(url) as old, market.tab(url, 4) as tab:
+        await old.stop()
+        closing = asyncio.create_task(tab._close())
+        await until(lambda: tab._current.failure)
+        async with market.lender(url):
+            await closing
+    assert (tab.paid, await market.tabs()) == (40, [(40, 40)])
+
+
+@pytest.mark.slow
+async def test_each_machine_of_a_seller_is_paid_to_its_own_key(evm, market, url, tmp_path):
+    other = evm.client(tmp_path / "other")
+    async with market.lender(url), market.lender(url, other), market.tab(url, 10) as tab:
+        pass
+    assert tab.paid == 100 == sum(collected for _, collected in await market.tabs())
+    assert await market.buyer.balance(market.address) == 0
+
+
+async def test_coins_that_are_locked_after_a_cancellation_are_released(evm, market, url):
+    async def buy():
+        async with market.tab(url, 0):
+            pass
+
+    evm.faults["eth_sendRawTransaction"] = ["forgotten"]
+    async with market.lender(url) as store:
+        buying = asyncio.create_task(buy())
+        await until(lambda: evm.sent)
+        buying.cancel()
+        await asyncio.wait([buying])
+        evm.answer("eth_sendRawTransaction", evm.sent[:1])
+        assert await market.buyer.balance(market.address) == 1000
+        await store.stop()
+    async with market.lender(url):
+        await settled(evm, market, 2)
+
+
+@pytest.mark.slow
+async def test_a_job_that_costs_its_whole_limit_never_locks_more(evm, market, url, tmp_path):
+    chains = {name: evm.client(tmp_path / name) for name in ("ada", "bob", "cleo")}
+    providers = {name: Copier(10, payments=ChainPayments(own, market.address)) for name, own in chains.items()}
+    chunks, contract = [b"%d" % number for number in range(6)], TabsContract(market.buyer, market.address)
+
+    class Watched(ChainPayments):
+        async def open(self, speaker, tab):
+            payer = await super().open(speaker, tab)
+            assert sum(amount for amount, _ in await market.tabs()) <= 120
+            return payer
+
+    async with Node(url, agents=providers, content=tmp_path / "content") as node:
+        program, payments = await node.content.put(b"a program"), Watched(market.buyer, market.address)
+        job = await compute(node, program, chunks, limit=120, check="all", providers=providers, payments=payments)
+    assert (job.results, job.paid, await market.buyer.balance(market.address)) == (chunks, 120, 0)
+    assert len(await contract.names(market.buyer.address)) > len(providers)
+
+
 @pytest.mark.parametrize("fault", ["no such tab for the seller", "Lock the whole limit", "expires in", "no such tab"])
 async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fault):
     monkeypatch.setattr(_payments, "LAG_S", 0.0)
+    monkeypatch.setattr(_settlement, "STOP_S", 0.0)
 
     class Cheating(ChainPayments):
+        async def _propose(self, listing, limit):
+            return market.buyer.address, 86_400
+
         async def open(self, speaker, tab):
             changes = {
                 "no such tab for the seller": {"payee": replace(tab.payee, account=market.buyer.address)},
@@ -269,7 +395,7 @@ async def test_reclaim_takes_back_only_expired_tabs(evm, market, tmp_path, capsy
     ]
     assert await reclaim(market.seller, market.address) == []
     evm.mine(later_s=3600)
-    evm.log_span = 2
+    evm.log_span, evm.faults = 2, {"eth_getLogs": ["rate limit", None, "request lost"], "eth_call": ["rate limit"]}
     words = ["chain", "reclaim", "--rpc", evm.url, "--key", str(tmp_path / "buyer"), market.address]
     assert await asyncio.to_thread(main, words) == 0
     first, second = capsys.readouterr().out.splitlines()

@@ -102,6 +102,13 @@ ECHO = program("""
     (call $put (i32.load (i32.const 8)))""")
 """Copies its input, and traps if the input starts with an exclamation mark."""
 
+RANDOM = program(
+    """(drop (call $f (i32.const 16) (i32.const 8))) (drop (call $f (i32.const 24) (i32.const 8)))
+    (call $put (i32.const 16))""",
+    '(import "wasi_snapshot_preview1" "random_get" (func $f (param i32 i32) (result i32)))',
+)
+"""Writes the results of two requests for eight random bytes."""
+
 
 class RealProvider(WithAccount, Provider):
     pass

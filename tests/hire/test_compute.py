@@ -7,11 +7,12 @@ from functools import partial
 import pytest
 
 from agentbus import Node
-from agentbus.errors import AllFailed, BudgetExceeded, ConfigurationError, EscrowRefused, TooFewReplies
-from agentbus.hire import compute
+from agentbus.errors import AllFailed, BudgetExceeded, ConfigurationError, EscrowRefused, Refused, TooFewReplies
+from agentbus.hire import compute, run_wasm
+from agentbus.hire._refusals import refused
 from agentbus.market import EscrowClient, EscrowLedger
 
-from .market import ECHO, InlineProvider, fund, program
+from .market import ECHO, RANDOM, InlineProvider, RealProvider, fund, program
 
 CHUNKS = [b"chunk %d" % number for number in range(60)]
 
@@ -86,6 +87,43 @@ async def test_a_trap_and_a_limit_end_a_job(running):
         assert await EscrowClient(node).balance("buyer") == 10**6 - 640
         with pytest.raises(AllFailed, match=r"no provider can run chunk \d .*max_memory="):
             await run(node, address, CHUNKS, limit=1000, memory=8 << 30)
+
+
+async def test_a_bad_chunk_keeps_the_unchecked_results(running):
+    async with running(InlineProvider(), InlineProvider()) as (node, address, run):
+        with pytest.raises(AllFailed, match="chunk 60") as trapped:
+            await run(node, address, [*CHUNKS, b"!"], limit=10**5, record={"p0": 1000, "p1": 1000})
+    checked, unchecked = trapped.value.results, trapped.value.unchecked
+    assert checked | unchecked == dict(enumerate(CHUNKS))
+    assert len(checked) == 60 - len(unchecked) < 30
+
+
+@pytest.mark.parametrize(
+    "reason", ["expired", "unpaid", "", "too large", "new price", "terms", "settled", "no tab", "left"]
+)
+async def test_a_provider_is_dropped_only_for_a_refusal_that_does_not_pass(running, reason):
+    async def refuse_once(run):
+        if run == 1:
+            raise refused(reason, "no") if reason else Refused("no")
+
+    async with running(InlineProvider(refuse_once), InlineProvider()) as (node, address, run):
+        if reason in ("expired", "unpaid", ""):
+            assert (await run(node, address, [b"a"], limit=20)).results == [b"a"]
+        else:
+            with pytest.raises(AllFailed) as failed:
+                await run(node, address, [b"a"], limit=20)
+            assert (failed.value.failures["p0"].reason, failed.value.retryable) == (reason, False)
+
+
+@pytest.mark.slow
+async def test_a_job_with_random_bytes_uses_only_providers_that_list_them(running):
+    plain = InlineProvider()
+    async with running(plain, RealProvider(10), RealProvider(10)) as (node, _, run):
+        address = await node.content.put(RANDOM)
+        job = await run(node, address, [b"a"], limit=100, seeded_random=True)
+        assert (job.results, plain.runs) == ([run_wasm(RANDOM, b"a", seeded_random=True).output], 0)
+        with pytest.raises(TooFewReplies, match="fixed_clock"):
+            await run(node, address, [b"a"], limit=100, fixed_clock=True, providers=["p0", "p1"])
 
 
 async def test_results_that_never_agree_end_a_job(running):

@@ -1,12 +1,14 @@
 """The WebAssembly sandbox."""
 
 import struct
+import subprocess
+import sys
 
 import pytest
 
 from agentbus.hire import Outcome, run_wasm
 
-from .market import ECHO, program
+from .market import ECHO, RANDOM, program
 
 
 def wasi(name, takes):
@@ -68,6 +70,29 @@ def test_a_module_that_ends_itself_is_quoted():
         assert run_wasm(program(complain + end), b"", fuel=10**6) == Outcome(trap=trap)
     gives_up = program("(drop (call $f (i32.const 0) (i32.const 8))) unreachable", wasi("random_get", "i32 i32"))
     assert run_wasm(gives_up, b"").trap == "unreachable (the sandbox refused random_get)"
+
+
+def test_a_module_gets_a_fixed_clock_and_seeded_random_bytes_only_on_request():
+    ask = "(i32.store (i32.const 24) (call $f (i32.const 0) (i64.const 0) (i32.const 16))) (call $put (i32.const 12))"
+    clock = program(ask, wasi("clock_time_get", "i32 i64 i32"))
+    assert run_wasm(clock, b"", seeded_random=True).output == struct.pack("<QI", 0, 52)
+    assert run_wasm(clock, b"", fixed_clock=True).output == struct.pack("<QI", 946_684_800 * 10**9, 0)
+    assert run_wasm(RANDOM, b"a", fixed_clock=True).output == bytes(16)
+    first, again, other = (run_wasm(RANDOM, chunk, seeded_random=True).output for chunk in (b"a", b"a", b"b"))
+    assert first == again != other
+    assert first[:8] != first[8:]
+
+
+@pytest.mark.slow
+def test_a_limit_of_the_machine_is_not_a_trap():
+    script = f"""
+import resource
+from agentbus.hire import run_wasm
+resource.setrlimit(resource.RLIMIT_AS, (4 * 10**9, 4 * 10**9))
+print(run_wasm({ECHO!r}, b"chunk"))
+"""
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
+    assert (ended.stdout, "MemoryError: this machine cannot run the sandbox" in ended.stderr) == ("", True)
 
 
 def test_nans_are_canonical():

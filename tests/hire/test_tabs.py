@@ -143,8 +143,9 @@ async def test_the_end_of_the_block_ends_running_calls(sim):
 @simulated
 async def test_a_request_keeps_its_budget_and_needs_a_tab(sim):
     _, buyer = await market(sim)
-    with pytest.raises(Refused, match=r"call=5, part=1, byte=2.*hire"):
+    with pytest.raises(Refused, match=r"call=5, part=1, byte=2.*hire") as raised:
         await buyer.request(Word(text="a"), Word, to="shop")
+    assert (raised.value.reason, raised.value.retryable) == ("no tab", False)
     async with hire(buyer, await offer(buyer, Word), limit=100) as tab:
         assert (await tab.request(Word(text="a-"), Word, budget="team")).text == "a-team"
     assert tab.paid == 5 + 1 + 2 * Word(text="a-team").ByteSize()
@@ -155,8 +156,9 @@ async def test_a_part_above_the_credit_fails_at_once(sim):
     _, buyer = await market(sim)
     async with hire(buyer, await offer(buyer), limit=10**6) as tab:
         began = sim.now()
-        with pytest.raises(Refused, match="more than credit=1000"):
+        with pytest.raises(Refused, match="more than credit=1000") as raised:
             await read(tab, Words(count=1, size=600))
+    assert (raised.value.reason, raised.value.retryable) == ("too large", False)
     assert (tab.paid, sim.now() - began < 1) == (0, True)
 
 
@@ -169,8 +171,9 @@ async def test_a_debt_is_limited_over_all_tabs_and_lapses(sim):
             got += cost(await read(tab, Words(count=16)))
     async with hire(buyer, found, limit=10**6, payments=NeverPays()) as tab:
         began = sim.now()
-        with pytest.raises(Refused, match=r"owes 'shop' 9\d\d ticks"):
+        with pytest.raises(Refused, match=r"owes 'shop' 9\d\d ticks") as raised:
             await read(tab, Words(count=16))
+    assert (raised.value.reason, raised.value.retryable) == ("unpaid", True)
     assert 15 <= sim.now() - began < 16
     assert got + tab.paid <= 1000
     assert await earned(bank) == 0
@@ -203,8 +206,9 @@ async def test_a_restarted_seller_gets_a_new_tab_unless_its_price_is_new(sim):
         assert tab.paid == cost(3)
         await sim.stop("store")
         await sim.node("dearer", agents={"shop": shop(call=7)})
-        with pytest.raises(Refused, match="new price: call=7"):
+        with pytest.raises(Refused, match="new price: call=7") as raised:
             await read(tab, Words(count=1))
+    assert (raised.value.reason, raised.value.retryable) == ("new price", False)
     assert tab.paid == cost(3) + cost(4) == await earned(bank)
 
 
@@ -330,6 +334,43 @@ async def test_another_way_to_pay_sees_each_step(sim):
         await read(tab, Words(count=1))
     await asyncio.sleep(1)
     assert steps == ["lock.10000", cost(200), f"lock.{10_000 - cost(200)}", cost(1)]
+
+
+@simulated
+async def test_a_buyer_that_keeps_paying_is_not_refused(sim):
+    class Crowded(WithAccount):
+        @rpc(Word, Word, concurrency=300)
+        @priced(call=10, credit=100)
+        async def echo(self, word, ctx):
+            await asyncio.sleep(1)
+            return word
+
+    class SlowLedger(EscrowPayments):
+        async def pay(self, speaker, tab, previous, total):
+            await asyncio.sleep(2)
+            return await super().pay(speaker, tab, previous, total)
+
+    bank, buyer = await market(sim, Crowded())
+    async with hire(buyer, await offer(buyer, Word), limit=3000, payments=SlowLedger()) as tab:
+        assert await asyncio.gather(*(tab.request(Word(), Word) for _ in range(300))) == [Word()] * 300
+    assert tab.paid == 3000 == await earned(bank)
+
+
+@simulated
+async def test_a_tab_that_expires_during_a_call_is_replaced(sim):
+    class ShortTabs(EscrowPayments):
+        async def accept(self, ctx, tab):
+            return 4.0
+
+    seller = Slow()
+    seller.payments = ShortTabs()
+    _, buyer = await market(sim, seller)
+    async with hire(buyer, await offer(buyer, Word), limit=1000) as tab:
+        await tab.request(Word(), Word)
+        with pytest.raises(Refused) as raised:
+            await tab.request(Word(), Word)
+        await tab.request(Word(), Word)
+    assert (raised.value.reason, raised.value.retryable, tab.paid) == ("expired", True, 100)
 
 
 def test_priced_refuses_wrong_uses():
