@@ -7,7 +7,7 @@ import random
 from collections import Counter
 from collections.abc import Iterable, MutableMapping
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
 from .._backoff import backoff_s
 from .._subjects import check_name
@@ -269,9 +269,10 @@ class _JobRunner:
                 elif not await self._tabs.take_back():
                     raise self._exceeded()
         finally:
-            for task in (tasks := [*self._runs, *self._funding]):
+            unfinished: list[asyncio.Task[Any]] = [*self._runs, *self._funding]
+            for task in unfinished:
                 task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await asyncio.gather(*unfinished, return_exceptions=True)
 
     def _start_runs(self) -> float | None:
         """Give work to the idle providers, and return the seconds until the next timer. Raises if the job is stuck."""
