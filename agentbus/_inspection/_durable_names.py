@@ -104,7 +104,7 @@ class _Position:
     singleton: str = ""
 
 
-class _Waiting(NamedTuple):
+class _Undelivered(NamedTuple):
     """The undelivered `events` of a position at one read, which had sequence numbers from `first` to `last`."""
 
     progress: object
@@ -122,7 +122,7 @@ class DurableNames:
         self._fetches = 0
         self._events: dict[tuple[tuple[str, ...], int], Event] = {}  # the first event after a position
         self._used: set[tuple[tuple[str, ...], int]] = set()
-        self._next: dict[str, _Waiting] = {}
+        self._next: dict[str, _Undelivered] = {}
 
     async def read(self, singletons: Sequence[SingletonStatus]) -> list[DurableStatus]:
         """Return all durable names in alphabetical order. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
@@ -174,13 +174,13 @@ class DurableNames:
             status.oldest_s = min(stored_s, status.oldest_s or stored_s)
             status.at_risk = status.at_risk or _nearest_limit(oldest, log)
 
-    async def _count_lost(self, position: _Position, previous: _Waiting | None, log: Json) -> int:
+    async def _count_lost(self, position: _Position, previous: _Undelivered | None, log: Json) -> int:
         """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
         first, last = log["state"]["first_seq"], log["state"]["last_seq"]
         if position.progress is None:
             return 0
         if position.undelivered and (event := await self._first_after(position.filters, position.delivered, log)):
-            self._next[position.name] = _Waiting(position.progress, event[0], last, position.undelivered)
+            self._next[position.name] = _Undelivered(position.progress, event[0], last, position.undelivered)
         if previous is None or previous.progress != position.progress or previous.first >= first:
             return 0
         return max(1, previous.events - max(0, previous.last + 1 - first))  # The rest may all be its own.

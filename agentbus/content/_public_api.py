@@ -91,7 +91,7 @@ class Content:
         Raises:
             ContentNotFound: The path of an input does not exist.
             ConfigurationError: The source has another type, the arguments conflict, or no agent of this node belongs to
-            the group.
+                the group.
             Unauthorized: The group's agent has no key. See `GroupMember.seal`.
             ContentStoreFull: The store has no room.
             ContentInvalid: An input is not an address, or a folder contains something other than files, folders and
