@@ -84,15 +84,16 @@ async def test_slow_answer_outlasts_the_timeout_of_nginx(tmp_path, monkeypatch):
         office() as (site, door),
         nginx(tmp_path, [door.http.base_url.port] * 2, "proxy_read_timeout 1s;") as url,
         httpx.AsyncClient(timeout=60) as http,
-        http.stream(
-            "POST", f"{url}/v1/chat/completions", json=asked("wait one"), headers=bearer("t" * 30_000)
-        ) as response,
     ):
-        body = b""
-        async for chunk in response.aiter_bytes():
-            if len(body := body + chunk) >= 20:  # Twice the timeout has passed.
-                site.clerk.go.set()
-    assert (b'"content":"one "' in body, len(site.clerk.asks)) == (True, 1)
+        await door.post("chat", "one")  # The first request imports modules, which can block the loop for a second.
+        body, large_token = b"", bearer("t" * 30_000)
+        async with http.stream(
+            "POST", f"{url}/v1/chat/completions", json=asked("wait one"), headers=large_token
+        ) as response:
+            async for chunk in response.aiter_bytes():
+                if len(body := body + chunk) >= 20:  # Twice the timeout has passed.
+                    site.clerk.go.set()
+    assert (b'"content":"one "' in body, len(site.clerk.asks)) == (True, 2)
 
 
 async def test_crash_behind_nginx_does_not_make_the_client_repeat_its_request(tmp_path):
@@ -110,6 +111,16 @@ async def test_crash_behind_nginx_does_not_make_the_client_repeat_its_request(tm
         with pytest.raises(openai.InternalServerError) as raised:
             await client.chat.completions.create(**asked("one"))
     assert (raised.value.body["ending"], len(received)) == ("partly_done", 1)
+
+
+async def test_nginx_sends_the_mcp_requests_of_one_key_to_one_process(tmp_path):
+    listing = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
+    async with office(agents=["desk"]) as (site, first):
+        ports = [door.http.base_url.port for door in (first, await site.open_door(["clerk"]))]
+        async with nginx(tmp_path, ports) as url, httpx.AsyncClient(base_url=url, headers=bearer("key")) as http:
+            tools = {"ask_desk" in (await http.post("/mcp", json=listing)).raise_for_status().text for _ in range(4)}
+            models = {(await http.get("/v1/models")).json()["data"][0]["id"] for _ in range(4)}
+    assert (len(tools), models) == (1, {"desk", "clerk"})
 
 
 async def test_rolling_restart_behind_nginx_loses_no_answer(tmp_path):
