@@ -25,7 +25,7 @@ from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
 from ..agents._handler_context import Context
 from ..approvals import question_of
 from ..conversations import Part
-from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, TurnCancelled, said
+from ..errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, PayloadTooLarge, TurnCancelled, said
 from ..messaging._request_call import ON_WAIT
 from ..storage import Bucket, Delete, Entry, Put
 from ..storage._store_access import get_confirmed
@@ -199,11 +199,17 @@ class TaskManager:
                 self._live[key] = task, work
                 await self._store_open(key, task)
                 stored.set_result(None)
-                with suppress(TurnInterrupted):  # No process hosts the agent now, but the turn goes on.
+                try:
                     async for part in answer:
                         task.add(part)
                     return None
-            return await self._read_journal(task)
+                except TurnInterrupted:  # No process hosts the agent now, but the turn goes on.
+                    missing = None
+                except DeadlineExceeded as late:  # After a stalled connection, the turn may run nevertheless.
+                    if not task.durable:
+                        raise
+                    missing = late
+            return await self._read_journal(task, missing)
 
         work = cast("asyncio.Task[None]", asyncio.current_task())
         ON_WAIT.set(noted)
@@ -227,8 +233,11 @@ class TaskManager:
             error = raised
         await self._end(key, task, Ending(error, started=True))
 
-    async def _read_journal(self, task: LiveTask) -> AgentBusError | None:
-        """Add the remaining parts of a durable turn, through outages of the broker. Return the turn's error."""
+    async def _read_journal(self, task: LiveTask, missing: AgentBusError | None = None) -> AgentBusError | None:
+        """Add the remaining parts of a durable turn, through outages of the broker. Return the turn's error.
+
+        If the turn has no journal, the error is `missing`.
+        """
         while True:
             with suppress(AgentBusError):  # The state of the turn shows whether the error was its own.
                 async with self._ctx.follow(task.head.id, Part, after=task.parts) as rest:
@@ -236,7 +245,7 @@ class TaskManager:
                         task.add(part)
                 return None
             try:
-                ended, error = await self._catch_up(task)
+                ended, error = await self._catch_up(task, missing)
             except PayloadTooLarge:
                 raise
             except AgentBusError:
@@ -245,7 +254,9 @@ class TaskManager:
                 return error
             await asyncio.sleep(RETRY_S)
 
-    async def _catch_up(self, task: LiveTask) -> tuple[bool, AgentBusError | None]:
+    async def _catch_up(
+        self, task: LiveTask, missing: AgentBusError | None = None
+    ) -> tuple[bool, AgentBusError | None]:
         """Add the parts that are in the journal. Return whether the turn has ended, and its error."""
         if task.durable:
             with suppress(TurnNotFound):
@@ -255,7 +266,7 @@ class TaskManager:
                 assert state.error is None or isinstance(state.error, AgentBusError)
                 return state.status not in ("waiting", "running"), state.error
         owned = task.owner != self._me and await self._is_alive(task)
-        return not owned, _lost()
+        return not owned, missing or _lost()
 
     # -- storage -------------------------------------------------------------------------------------------------------
 

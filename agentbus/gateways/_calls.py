@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 
 R = TypeVar("R", bound=Message)
 
-LOGGED_S = 7 * 86_400
-"""Seconds for which the realm's log stores an event by default."""
+LOGGED_S = 86_400
+"""Seconds for which a durable request counts. It is stored for a week, but a week without service is too harsh, and a
+daily limit already keeps a client from displacing recent events."""
 
 
 class Caller:
@@ -120,6 +121,7 @@ class _StorageUse:
         self._quotas, self._client = quotas, client
         new = sum(len(each.data) for each in ask.attachments)
         images = new + sum(len(image.data) for message in ask.history.messages for image in message.images)
+        new = 0 if ask.HasField("history") else new  # A supplied history has all images that the session keeps.
         self._use = SessionUse(agent, ask.session, min(ask.ByteSize() - images, LIMIT) + images, new, images)
 
     async def reserve(self) -> None:

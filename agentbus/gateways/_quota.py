@@ -46,8 +46,8 @@ class SessionUse:
 
     Attributes:
         size: The bytes to reserve until the session has been measured.
-        new_images: The bytes of the question's images.
-        all_images: The same, but with the images of a supplied history.
+        new_images: The bytes of the question's images, or 0 if it has a supplied history.
+        all_images: The bytes of the images of the question and of a supplied history.
     """
 
     agent: str
@@ -138,8 +138,8 @@ class Quotas:
         if used() + size > client.quota:
             raise StorageFull(
                 f"the client {client.name!r} uses {used() / 2**20:.1f} MiB of its storage quota of "
-                f"{client.quota / 2**20:g} MiB, and this request needs {size:,} bytes. Tasks and idempotency keys "
-                "expire after a day, requests to durable agents after 7 days, and unused sessions after 30 days. "
+                f"{client.quota / 2**20:g} MiB, and this request needs {size:,} bytes. Tasks, idempotency keys and "
+                "requests to durable agents count for a day, and unused sessions for 30 days. "
                 "Wait, or ask the operator to raise quota_mib"
             )
 

@@ -15,10 +15,11 @@ from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
 from mcp.shared.exceptions import MCPError
 
-from agentbus import Agent
-from agentbus.conversations import tool
-from agentbus.errors import HandlerFailed
+from agentbus import Agent, rpc
+from agentbus.conversations import Ask, Part, tool
+from agentbus.errors import DeadlineExceeded, HandlerFailed
 from agentbus.gateways import _catalog, _draining, _idempotency, _responses
+from agentbus.gateways._calls import Call
 from agentbus.gateways._clients_file import add_client
 from agentbus.gateways._endings import Ending
 
@@ -264,3 +265,24 @@ async def test_failed_tool_call_has_an_ending():
 def test_warning_of_another_gateway_is_not_repeated():
     inner = Ending(HandlerFailed("it has failed"), started=True).message
     assert Ending(HandlerFailed(inner), started=True).message.count("may have done part of the work") == 1
+
+
+async def test_durable_task_completes_although_its_request_has_timed_out(monkeypatch):
+    class Notary(Clerk):
+        @rpc(Ask, Part, durable=True)
+        async def chat(self, ask, ctx):
+            async for word in self.words(ask.text):
+                yield Part(text=word)
+
+    async def stalled(call):
+        await notary.waiting.wait()
+        notary.go.set()
+        raise DeadlineExceeded("no heartbeat")
+        yield
+
+    notary = Notary()
+    monkeypatch.setattr(Call, "__aiter__", stalled)
+    async with office(agents=["notary"]) as (site, door):
+        await site.node.add(notary)
+        task = (await door.post("a2a", "wait one", agent="notary")).json()["task"]
+    assert (task["status"]["state"], task["artifacts"][0]["parts"]) == ("TASK_STATE_COMPLETED", [{"text": "one "}])

@@ -65,6 +65,14 @@ async def test_quota_counts_images():
         assert [(await door.http.post("/agents/desk/chat", json=body)).status_code for _ in range(3)] == [200, 200, 507]
 
 
+async def test_quota_counts_the_image_of_a_regenerated_question_once():
+    image = {"type": "image_url", "image_url": f"data:image/png;base64,{b64encode(PNG * 3000).decode()}"}
+    body = {"model": "desk", "messages": [{"role": "user", "content": [image]}]}
+    async with office(quota_mib=1) as (_, door):
+        for _ in range(5):
+            assert (await door.http.post("/v1/chat/completions", json=body, headers={"X-Chat-Id": "1"})).is_success
+
+
 class Store(Agent):
     def __init__(self, name):
         self.place = name
