@@ -1,5 +1,6 @@
 """Builds the same agent with each framework."""
 
+import asyncio
 from contextlib import asynccontextmanager
 
 import agents
@@ -83,3 +84,14 @@ async def parts_of(node, text, session="anna", *, attachments=(), to="support", 
 
 async def say(node, text, session="anna", **options):
     return "".join(part.text for part in await parts_of(node, text, session, **options))
+
+
+async def skip(seconds):
+    """Move the event loop's clock forward, in steps that are too short for a heartbeat to be missed."""
+    loop = asyncio.get_running_loop()
+    now, skipped = loop.time, 0.0
+    loop.time = lambda: now() + skipped
+    while skipped < seconds:
+        skipped += 0.25
+        for _ in range(20):
+            await asyncio.sleep(0)

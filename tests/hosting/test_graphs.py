@@ -3,12 +3,14 @@
 import asyncio
 import warnings
 from base64 import b64encode
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import ClassVar, TypedDict
 
 import pytest
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.language_models import FakeListChatModel
+from langchain_core.language_models.fake_chat_models import FakeListChatModelError
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
@@ -16,7 +18,7 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import create_react_agent
 from langgraph.store.memory import InMemoryStore
-from langgraph.types import interrupt
+from langgraph.types import Send, interrupt
 
 from agentbus import Agent, Node, rpc
 from agentbus.conversations import (
@@ -40,7 +42,7 @@ from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
-from .frameworks import client_of, model_of, say
+from .frameworks import client_of, hosting, model_of, say
 
 URL = "memory://graphs"
 
@@ -393,3 +395,54 @@ def test_bad_options_are_refused_with_a_remedy():
     ]:
         with pytest.raises(DefinitionError, match=text):
             Hosted(chain(chat), **options)
+
+
+async def test_the_error_of_a_tool_is_not_blamed_on_the_model(node):
+    async def order() -> str:
+        """Fails."""
+        raise RuntimeError("the shop is closed")
+
+    async with ScriptedServer() as server, hosting("langgraph", server.url, node, own=[order]):
+        with pytest.raises(AgentBusError, match="RuntimeError: the shop is closed") as caught:
+            await say(node, "order {}")
+    assert "Model" not in str(caught.value)
+
+
+async def test_an_invalid_call_gets_a_result_before_the_next_question(node):
+    async def reply(state):
+        seen.append([each.type for each in state["messages"]])
+        return {"messages": [AIMessage("", invalid_tool_calls=[{"id": "a", "name": "pay", "args": "{"}])]}
+
+    seen = []
+    await host(node, chain(reply))
+    for text in "ab":
+        await say(node, text)
+    assert seen[1] == ["human", "ai", "tool", "ai", "human"]
+
+
+async def test_the_argument_of_a_send_keeps_its_class_after_a_pause(node):
+    def work(job: Unlisted):
+        return answer(f"{interrupt('Sure?')} {job.number}")
+
+    builder = StateGraph(MessagesState).add_node(work)
+    await host(node, builder.add_conditional_edges(START, lambda state: [Send("work", Unlisted(7))]).compile())
+    assert [await say(node, text) for text in ("go", "yes")] == ["Sure?", "yes 7"]
+
+
+async def test_a_breakpoint_continues_with_an_empty_input(node):
+    def to_input(ask):
+        return {"messages": [ask.text]} if ask.text else {}
+
+    await host(node, chain(count, interrupt_before=["count"]), to_input=to_input)
+    await say(node, "a")
+    assert await say(node, "") == "I see 1"
+
+
+async def test_a_finished_message_and_the_text_after_a_broken_stream_start_a_paragraph(node):
+    async def retry(state):
+        with suppress(FakeListChatModelError):
+            await FakeListChatModel(responses=["Sunday."], error_on_chunk_number=3).ainvoke("")
+        return await chat(state)
+
+    await host(node, chain(retry, count))
+    assert await say(node, "When?") == "Sun\n\nMonday.\n\nI see 2"

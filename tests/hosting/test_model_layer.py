@@ -8,6 +8,7 @@ import pytest
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Budget, Fault, Part, ScriptedServer, Usage, tool
+from agentbus.conversations.models._scripted_chunks import ScriptedAnswer
 from agentbus.conversations.models._scripted_server import Chunk
 from agentbus.conversations.sessions import read_session
 from agentbus.errors import AgentBusError, BudgetExceeded
@@ -15,7 +16,7 @@ from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
-from .frameworks import INSTRUCTIONS, every_framework, hosting, say
+from .frameworks import INSTRUCTIONS, every_framework, hosting, say, skip
 
 
 @asynccontextmanager
@@ -379,3 +380,68 @@ async def test_the_signature_of_a_call_is_sent_back(framework):
     assert [each["messages"][2]["tool_calls"][0].get("extra_content") for each in list(server.requests)[1:]] == [
         signed
     ] * 2
+
+
+@every_framework
+@pytest.mark.parametrize("piece", ["Once upon", {"name": "order", "arguments": {"item": "tea"}}])
+async def test_a_stream_that_ends_without_a_finish_reason_is_an_error(framework, piece, monkeypatch):
+    orders = []
+
+    async def order(item: str) -> str:
+        """Orders."""
+        orders.append(item)
+        return "ordered"
+
+    async with serving(framework, lambda messages, tools: piece, own=[order]) as (node, _):
+        monkeypatch.setattr(ScriptedAnswer, "finish", lambda self: None)  # a `Fault` cannot end a stream like this
+        with pytest.raises(AgentBusError, match="AnswerBroken"):
+            await say(node, "story")
+        assert (await stored(node) or [], orders) == ([], [])
+
+
+@every_framework
+async def test_a_call_whose_arguments_break_off_does_not_run(framework):
+    paid = []
+
+    async def pay(cents: int) -> str:
+        """Pays."""
+        paid.append(cents)
+        return "paid"
+
+    def script(messages, tools):
+        arguments = {"both": ['{"cents": 5', '{"cents": 7}'], "one": ['{"cents": 5']}.get(messages[-1]["content"], ())
+        return [{"name": "pay", "arguments": each} for each in arguments] or "fine"
+
+    async with (
+        ScriptedServer(script) as server,
+        Node("memory://layer") as node,
+        hosting(framework, server.url, node, own=[pay]),
+    ):
+        await say(node, "one")
+        assert (await say(node, "both"), paid) == ("fine", [7])
+
+
+@every_framework
+async def test_the_clock_of_a_tool_on_the_bus_stops_while_a_specialist_waits_for_an_approval(framework):
+    class Billing(Agent):
+        @rpc(Ask, Part, approval="refunds")
+        async def refund(self, ask, ctx):
+            return Part(text="refunded")
+
+    class Desk(Agent):
+        @tool(timeout_s=60)
+        async def order(self, item: int, ctx: Context) -> str:
+            """Asks the specialist."""
+            return (await ctx.request(Ask(), Part, to="billing", timeout_s=280)).text
+
+    def script(messages, tools):
+        return messages[-1]["content"] if messages[-1]["role"] == "tool" else ordering(messages, tools)
+
+    agents = [Approvals([ANNA.public]), Billing(), Desk()]
+    async with serving(framework, script, agents=agents, tools=["agent:desk"]) as (node, _):
+        async with node.stream(Ask(text="1"), Part, to="support", timeout_s=290) as answer:
+            assert [await anext(answer), await anext(answer)][1].waits_for == "refunds"
+            await skip(150)
+            ((where, call),) = await waiting(node, desks=1)
+            await decide(node, where, call, desks=1)
+            assert "".join([part.text async for part in answer]) == "refunded"

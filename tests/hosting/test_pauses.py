@@ -14,10 +14,12 @@ from agentbus.conversations import Ask, Hosted, Part, ScriptedServer
 from agentbus.conversations.sessions import read_session
 from agentbus.errors import AgentBusError
 from agentbus.security.approvals import Approvals
+from agentbus.security.approvals._persistence import BUCKET, BUCKET_BYTES
+from agentbus.storage import Bucket
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
-from .frameworks import FRAMEWORKS, client_of, model_of, say
+from .frameworks import FRAMEWORKS, client_of, every_framework, model_of, say, skip
 
 every_pause = pytest.mark.parametrize("framework", [*FRAMEWORKS, "langgraph per call", "langgraph subgraph"])
 URL = "memory://pauses"
@@ -65,10 +67,10 @@ class World:
             return StateGraph(MessagesState).add_node("inner", graph).add_edge(START, "inner").compile()
         return graph
 
-    def process(self, **options):
+    def process(self, node="host", **options):
         options = {"name": "support", "approval": "spending", "deps": lambda ask, ctx: {"key": object()}} | options
         hosted = Hosted(self.agent(), **options)
-        return Node(URL, name="host", agents=[Approvals([ANNA.public]), hosted], drain_s=0.01)
+        return Node(URL, name=node, agents=[Approvals([ANNA.public]), hosted], drain_s=0.01)
 
     async def paused(self, text, count=1):
         """Start a turn, and return its task when `count` approvals wait."""
@@ -89,6 +91,20 @@ class World:
             await asked.acquire()
             assert not task.done(), task.result()
         return task
+
+    async def left(self, text):
+        """Start a turn, and leave it when its call is stored."""
+        turn = await self.paused(text)
+        while not await self.stored_calls():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        turn.cancel()
+        await skip(1)  # until the cancellation has reached the agent
+
+    async def bucket(self):
+        return await Bucket.open(self.node.transport, BUCKET, realm=self.node.subjects.realm, max_bytes=BUCKET_BYTES)
+
+    async def stored_calls(self):
+        return await (await self.bucket()).entries("approvals.calls.>")
 
     async def stored(self):
         return await read_session(self.node.transport, self.node.subjects.realm, "support", "anna")
@@ -166,6 +182,51 @@ async def test_another_ask_abandons_the_pause_and_never_approves(world, text):
     async with world.process():
         (await world.paused("pay 500")).cancel()
         assert (await say(world.node, text), world.paid) == ("fine", [])
+        assert (await waiting(world.node, desks=1), await world.stored_calls()) == ([], [])
+
+
+@every_framework
+async def test_the_signature_for_an_abandoned_run_is_discarded(world):
+    async with world.process():
+        await world.left("pay 500")
+        await world.sign(500)
+        await say(world.node, "never mind")
+        await world.left("pay 500")
+        assert world.paid == []
+
+
+@pytest.mark.parametrize("framework", ["pydantic-ai"])
+async def test_another_node_stops_listing_an_abandoned_call(world):
+    async with world.process() as first:
+        await world.left("pay 500")
+        await first.remove("support")
+        async with world.process(node="second"):
+            await say(world.node, "never mind")
+            await skip(31)
+            assert await waiting(world.node, desks=2) == []
+
+
+@pytest.mark.parametrize("framework", ["pydantic-ai"])
+async def test_a_cancelled_durable_turn_withdraws_its_call(world):
+    async with world.process(durable=True):
+        async with world.node.stream(Ask(text="pay 500", session="anna"), Part, to="support", timeout_s=60) as answer:
+            await anext(answer)
+        await world.node.cancel(answer.id)
+        await say(world.node, "never mind")
+        assert await waiting(world.node, desks=1) == []
+
+
+@every_framework
+async def test_a_repeated_ask_asks_again_if_the_process_died_before_the_call_was_stored(world):
+    async with world.process():
+        await world.left("pay 500")
+    (entry,) = await world.stored_calls()
+    await (await world.bucket()).delete(entry.key)
+    async with world.process():
+        assert await waiting(world.node, desks=1) == []
+        turn = await world.paused("pay 500")
+        await world.sign(500)
+        assert (await turn, world.paid, len(world.server.requests)) == ("paid 500", [500], 2)
 
 
 @every_pause

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed, said
+from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, said
 from ...messaging._serialization import clip
 from ...runtime._model_and_tool_metrics import model_call, tool_call
 from .._budgeted_calls import UsageMeter
@@ -21,8 +21,15 @@ from ..models._server_dialects import LONGEST, Dialect, DialectNegotiation
 from ..models._stream_assembly import ABORTED, CUT_OFF, FILTERED, ending_error, usage_of
 from ..tools._result_formatting import SECRET, cut, has_secrets
 
-ENDINGS = {"LengthFinishReasonError": AnswerCutOff, "ContentFilterFinishReasonError": AnswerFiltered}
-"""The errors by which OpenAI's client reports incomplete structured output."""
+ENDINGS = {
+    "LengthFinishReasonError": AnswerCutOff,
+    "ContentFilterFinishReasonError": AnswerFiltered,
+    "IncompleteStreamError": AnswerBroken,
+}
+"""The errors by which OpenAI's client and LangChain report an incomplete answer."""
+
+NO_FINISH = "(missing)"
+"""The finish reason that an adapter reports if a stream has ended without one."""
 
 
 @dataclass(slots=True)
@@ -119,6 +126,8 @@ class ModelCall(FrameworkCall):
 
     def _incomplete(self, finish: object, text: str) -> ModelFailed | None:
         """Return the error for a finish reason. An unknown reason passes, because frameworks reach many providers."""
+        if finish == NO_FINISH:
+            return AnswerBroken(f"the model's answer broke off after {len(text)} characters, without a finish reason")
         reason = str(finish).lower()
         reason = reason[: (reason * 2).find(reason, 1)]  # LangChain concatenates a reason that a server repeats
         if reason in CUT_OFF and self.longest != self._own_limit:

@@ -19,7 +19,7 @@ from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.language_models import BaseChatModel
-from langchain_core.messages import BaseMessage
+from langchain_core.messages import AIMessageChunk, BaseMessage
 from langchain_core.outputs import ChatResult, LLMResult
 from langchain_core.runnables import ensure_config
 from langchain_core.tools import BaseTool
@@ -29,8 +29,8 @@ from .._chat_types import bytes_of
 from ..sessions._history_trimming import NO_RESULT
 from ..tools._result_formatting import cut
 from ..tools._tool_spec import ToolSpec, marked
-from ._calls import ModelCall, ToolCall, cut_off
-from ._langchain_messages import FORMAT, filled
+from ._calls import NO_FINISH, ModelCall, ToolCall, cut_off
+from ._langchain_messages import FORMAT, filled, repair_calls
 from ._request_fitting import RequestFitter
 from ._turn import HostedTurn
 
@@ -56,6 +56,7 @@ class CallTracker(BaseCallbackHandler):
         self.unawaited: set[UUID] = set()
         self._tools = tools
         self._models: dict[UUID, ModelCall] = {}
+        self._streamed: dict[UUID, list[AIMessageChunk]] = {}  # the chunks that have pieces of tool calls
         self._reserving: dict[UUID, Future[None]] = {}
         self._running: dict[UUID, tuple[Any, ToolCall]] = {}
         self._call_ids: dict[UUID, str] = {}
@@ -100,6 +101,12 @@ class CallTracker(BaseCallbackHandler):
         self.turn._fitting.ask = partial(self._ask, model)
         return RequestFitter(self.turn._fitting, FORMAT, call, list(map(filled, messages)), bytes_of(_fixed(options)))
 
+    def repaired(self, run_id: UUID, result: ChatResult) -> ChatResult:
+        """Undo what streaming has done to the tool calls of an answer."""
+        for each in result.generations:
+            repair_calls(each.message, self._streamed.get(run_id, []) if len(result.generations) == 1 else [])
+        return result
+
     async def _ask(self, model: BaseChatModel, text: str) -> str:
         return str((await model.ainvoke(text, {"callbacks": self.handlers(), "tags": ["nostream"]})).text)
 
@@ -123,6 +130,7 @@ class CallTracker(BaseCallbackHandler):
         self.check_reserved(run_id)
         call, message = self._models[run_id], getattr(kwargs.get("chunk"), "message", None)
         unseen = [each.get("args") or "" for each in getattr(message, "tool_call_chunks", ())]
+        self._streamed.setdefault(run_id, []).extend([cast("Any", message)] if unseen else [])
         unseen.append(getattr(message, "additional_kwargs", {}).get("reasoning_content") or "")
         if size := bytes_of(f"{token or ''}{''.join(unseen)}"):
             call.count(size)
@@ -141,6 +149,9 @@ class CallTracker(BaseCallbackHandler):
         facts: Mapping[str, Any] = getattr(message, "response_metadata", None) or {}
         reasons = [facts.get(key) for key in ("finish_reason", "stop_reason", "stopReason", "done_reason")]
         reasons.append(cast("Any", facts.get("incomplete_details") or {}).get("reason"))
+        is_real = self._streamed.pop(run_id, None) is not None and "model_provider" in facts  # fakes give no reason
+        if is_real and not any(value for key, value in facts.items() if "reason" in key.lower() or key == "status"):
+            reasons.append(NO_FINISH)
         if error := next(filter(None, (call._incomplete(each, text) for each in reasons if each)), None):
             has_calls = getattr(message, "tool_calls", None) or getattr(message, "invalid_tool_calls", None)
             if has_calls or not isinstance(error, AnswerCutOff):
@@ -204,14 +215,6 @@ def _tracker(run_manager: Any) -> CallTracker | None:
     return next((each for each in getattr(run_manager, "handlers", ()) if isinstance(each, CallTracker)), None)
 
 
-def _without_repeated_calls(result: ChatResult) -> ChatResult:
-    """Some servers stream one call twice."""
-    for message in (cast("Any", each.message) for each in result.generations):
-        if len(calls := getattr(message, "tool_calls", ())) > 1:
-            message.tool_calls = [call for at, call in enumerate(calls) if not call["id"] or call not in calls[:at]]
-    return result
-
-
 def _fit_requests() -> None:
     generate: Any = BaseChatModel._generate_with_cache
     agenerate: Any = BaseChatModel._agenerate_with_cache
@@ -221,7 +224,8 @@ def _fit_requests() -> None:
         attempt = partial(agenerate, model, stop=stop, run_manager=run_manager, **options)
         if (calls := _tracker(run_manager)) is None:
             return await attempt(messages)
-        return _without_repeated_calls(await calls.fitter(model, run_manager.run_id, messages, options).send(attempt))
+        result = await calls.fitter(model, run_manager.run_id, messages, options).send(attempt)
+        return calls.repaired(run_manager.run_id, result)
 
     @wraps(generate)
     def blocking(model: Any, messages: Any, stop: Any = None, run_manager: Any = None, **options: Any) -> Any:
@@ -240,7 +244,7 @@ def _fit_requests() -> None:
                     raise
             else:
                 fitter.accepted()
-                return _without_repeated_calls(result)
+                return calls.repaired(run_manager.run_id, result)
 
     cast("Any", BaseChatModel)._generate_with_cache = blocking
     cast("Any", BaseChatModel)._agenerate_with_cache = awaiting

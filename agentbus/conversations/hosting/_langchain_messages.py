@@ -3,16 +3,19 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, ToolMessage
+from langchain_core.messages import AIMessage, AIMessageChunk, BaseMessage, HumanMessage, ToolMessage
+from langchain_core.messages.tool import invalid_tool_call
 
 from .._chat_types import Call, Role, Said
 from .._history_repair import NO_ANSWER
 from ._history import MessageFormat, data_url
 
 ROLES: dict[str, Role] = {"human": "user", "system": "system", "tool": "tool"}
+INVALID = "Not called: the arguments are not a valid JSON object."
 
 
 def _view(message: BaseMessage) -> Said:
@@ -50,12 +53,38 @@ def filled(message: BaseMessage) -> BaseMessage:
     return _with_text(message, NO_ANSWER.text) if is_empty and not has_content else message
 
 
-def open_calls(messages: Sequence[BaseMessage]) -> list[Any]:
-    """Return the calls of the last answer that have no result."""
+def repair_calls(message: BaseMessage, chunks: list[AIMessageChunk]) -> None:
+    """Treat the calls of an answer that was streamed in `chunks` as if it had arrived in one piece.
+
+    LangChain completes streamed arguments whose JSON breaks off, so that ``{"cents": 5`` would run a tool. Some servers
+    also stream one call twice.
+    """
+    if not isinstance(message, AIMessage):
+        return
+    pieces = (chunks[0] + chunks[1:]).tool_call_chunks if chunks else []
+    if broken := [each for each in pieces if each["args"] and not is_json(each["args"], strict=False)]:
+        whole = AIMessageChunk("", tool_call_chunks=[each for each in pieces if each not in broken])
+        invalid = [invalid_tool_call(name=it["name"], args=it["args"], id=it["id"], error=INVALID) for it in broken]
+        message.tool_calls, message.invalid_tool_calls = whole.tool_calls, [*whole.invalid_tool_calls, *invalid]
+    if len(calls := message.tool_calls) > 1:
+        message.tool_calls = [call for at, call in enumerate(calls) if not call["id"] or call not in calls[:at]]
+
+
+def is_json(text: str, *, strict: bool = True) -> bool:
+    """Return whether a text is valid JSON. Without `strict`, strings may contain control characters."""
+    try:
+        json.loads(text, strict=strict)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def open_calls(messages: Sequence[BaseMessage], field: str = "tool_calls") -> list[Any]:
+    """Return the calls in a field of the last answer that have no result."""
     answered: set[str] = set()
     for message in reversed(messages):
         if not isinstance(message, ToolMessage):
-            return [call for call in getattr(message, "tool_calls", ()) if call["id"] not in answered]
+            return [call for call in getattr(message, field, ()) if call["id"] not in answered]
         answered.add(message.tool_call_id)
     return []
 
@@ -72,6 +101,11 @@ def closing(messages: Sequence[BaseMessage], ran: Mapping[str, Any], missing: st
     waiting = [call["id"] for call in open_calls(messages)]
     found: list[BaseMessage] = [
         ToolMessage(ran[key][2] if key in ran else missing, tool_call_id=key) for key in waiting
+    ]
+    found += [
+        ToolMessage(INVALID, tool_call_id=each["id"])
+        for each in open_calls(messages, "invalid_tool_calls")
+        if each["id"]
     ]
     for key, (name, arguments, result) in ran.items():
         if key not in waiting:  # a subgraph has made this call

@@ -61,7 +61,9 @@ class LangGraphAdapter(Adapter):
         graphs = [graph, *(each for _, each in graph.get_subgraphs(recurse=True))]
         nodes = [(name, node.bound) for each in graphs for name, node in getattr(each, "nodes", {}).items()]
         channels = [item for each in graphs for item in getattr(each, "channels", {}).items()]
-        types = _classes(getattr(each, "ValueType", None) for key, each in channels if key != "messages")
+        fields = [getattr(each, "ValueType", None) for key, each in channels if key != "messages"]
+        inputs = [kind for each in graphs for kind in getattr(getattr(each, "builder", None), "schemas", ())]
+        types = _classes(fields) + [each for each in inputs if isinstance(each, type)]  # a `Send` stores a node's input
         tools = {
             key: tool for _, node in nodes if isinstance(node, ToolNode) for key, tool in node.tools_by_name.items()
         }

@@ -38,7 +38,7 @@ from ..sessions import SessionFull
 from ..sessions._history_trimming import NO_RESULT
 from ..tools._result_formatting import whole_text_of
 from ._langchain_callbacks import CallTracker
-from ._langchain_messages import FORMAT, closing, open_calls
+from ._langchain_messages import FORMAT, closing, is_json, open_calls
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
 from ._langgraph_store import SharedStore
 from ._pauses import UNDECIDED, PausedCall, decide, stored_pause
@@ -115,14 +115,14 @@ class GraphRun:
             if text.strip() in output if text.strip() else not output:
                 raise error
         is_structured = not self._hosted.to_answer and not state.next and _values(state).get(OUTPUT) is not None
-        was_streamed = _is_json(self._sent) if is_structured else output in self._sent
+        was_streamed = is_json(self._sent) if is_structured else output in self._sent
         await self._turn._finish(output, was_streamed=was_streamed, separator="\n\n" if self._sent else "")
         return output
 
     async def _run(self, state: StateSnapshot) -> StateSnapshot:
         progress, me, at = self._history.progress, self._turn.ctx.message_id, _id_of(state)
         is_paused = progress.get("paused") == at and self._waits(state)
-        repeats = stored_pause(self._turn) is not None
+        repeats = await stored_pause(self._turn) is not None
         if self._turn.durable and progress.get("turn") == me and (progress["start"] != at or not is_paused):
             given = await self._takeover(state)
         elif is_paused and not await self._paused_calls(state):
@@ -177,10 +177,11 @@ class GraphRun:
     async def _reply(self, state: StateSnapshot) -> Any:
         """Resume the graph with the caller's answer to its question."""
         if not state.interrupts:
-            return Command(update=await self._input(state, []))
+            update = await self._input(state, [])
+            return Command(update=update) if update else None
         first, text = state.interrupts[0], self._turn.text
         has_type = first.response_schema not in (None, str) and first.response_schema != {"type": "string"}
-        return Command(resume={first.id: json.loads(text) if has_type and _is_json(text) else text})
+        return Command(resume={first.id: json.loads(text) if has_type and is_json(text) else text})
 
     # -- interrupts ------------------------------------------------------------------------------------------------
 
@@ -225,15 +226,20 @@ class GraphRun:
                 if not (isinstance(message, AIMessage) and self._is_streamed(metadata)):
                     continue
                 if message.text or id(metadata) in waiting:
-                    text = waiting.setdefault(id(metadata), _Text(metadata))
+                    is_whole = not isinstance(message, AIMessageChunk)
+                    text = waiting.setdefault(id(metadata), _Text(metadata, starts_paragraph=is_whole))
                     text.unsent += str(message.text)
-                    text.is_complete = not isinstance(message, AIMessageChunk) or message.chunk_position == "last"
+                    text.is_complete = is_whole or cast("Any", message).chunk_position == "last"
                     await self._send(waiting, everything=False)
         await self._send(waiting, everything=True)
 
     async def _send(self, waiting: dict[int, _Text], *, everything: bool) -> None:
+        was_broken = False
         for key, text in list(waiting.items()):
             unsent, text.unsent = text.unsent, ""
+            if (text.starts_paragraph or was_broken) and self._sent[-1:].strip():
+                unsent = f"\n\n{unsent}"
+            was_broken = not text.is_complete
             self._sent += unsent
             await self._turn.say(unsent)
             if not (text.is_complete or everything):
@@ -306,6 +312,7 @@ class _Text:
     """The text of one model call that waits to be sent. The metadata is kept, so that its id is not reused."""
 
     metadata: object
+    starts_paragraph: bool
     unsent: str = ""
     is_complete: bool = False
 
@@ -353,13 +360,6 @@ def _values(state: StateSnapshot) -> Mapping[str, Any]:
 
 def _plain(value: object) -> Any:
     return to_jsonable_python(value, fallback=str, bytes_mode="base64")
-
-
-def _is_json(text: str) -> bool:
-    with suppress(ValueError):
-        json.loads(text)
-        return True
-    return False
 
 
 async def _called(function: Callable[[Any], Any], argument: object) -> Any:

@@ -68,7 +68,7 @@ class _Run:
 
     async def answer(self) -> None:
         turn, given = self._turn, None
-        if pause := stored_pause(turn):
+        if pause := await stored_pause(turn):
             data = {"original_input": self._items[: -pause["after"]], **pause["state"]}
             state = await RunState.from_json(self._hosted, data, context_override=self._context())
             given = await self._approved(state, pause, turn._history.store_progress)

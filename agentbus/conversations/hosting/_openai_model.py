@@ -27,7 +27,7 @@ from pydantic import TypeAdapter
 
 from ...errors import AnswerCutOff
 from .._chat_types import Call, Said, bytes_of
-from ._calls import ModelCall
+from ._calls import NO_FINISH, ModelCall
 from ._history import MessageFormat, data_url
 from ._request_fitting import RequestFitter
 from ._turn import HostedTurn
@@ -138,6 +138,7 @@ class ForwardingModel(Model):
             fitter, answer = self._fitter(named, call), _Answer()
 
             async def attempt(items: Sequence[Any]) -> tuple[AsyncGenerator[Any, None], list[Any]]:
+                answer.finish = ""
                 _answer.set(answer)
                 stream = cast("AsyncGenerator[Any, None]", model.stream_response(**self._limited(named, call, items)))
                 first = [await anext(stream, None)]
@@ -252,6 +253,7 @@ def _read_completions() -> None:
         async for chunk in stream:
             answer.read(chunk)
             yield chunk
+        answer.finish = answer.finish or NO_FINISH
 
     @wraps(handle)
     def handled(cls: Any, response: Any, stream: Any, *args: Any, **kwargs: Any) -> Any:

@@ -2,16 +2,16 @@
 """Turns the pause of a framework into approvals, and stores the pause so that any process can continue the run.
 
 The text of an `Ask` never decides anything here. An `Ask` that repeats the paused question makes the run wait for the
-approvers again. Any other `Ask` abandons the run, whose calls are then never made.
+approvers again. Any other `Ask` abandons the run. Its calls are never made, and their approvals are withdrawn.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from hashlib import sha256
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
 from ...messaging._serialization import clip
@@ -20,16 +20,24 @@ from ._turn import HostedTurn
 
 UNDECIDED = "No result: the turn ended before this call was approved and had finished."
 
+REMEMBERED_ASKS = 64
+"""The number of repetitions of a paused question whose approvals can be withdrawn. Older approvals expire."""
+
 PausedCall = tuple[str, Mapping[str, Any]]
 """The name and the arguments of a call, which the approver's signature covers."""
 
 
-def stored_pause(turn: HostedTurn) -> dict[str, Any] | None:
-    """Return the data of the stored pause if the turn repeats its question. Otherwise forget the pause."""
+@runtime_checkable
+class _WithdrawingDesk(Protocol):
+    async def _withdraw_stored(self, agent: str, message_ids: Collection[str]) -> None: ...
+
+
+async def stored_pause(turn: HostedTurn) -> dict[str, Any] | None:
+    """Return the data of the stored pause if the turn repeats its question. Otherwise abandon the pause."""
     progress = turn._history.progress
     if "pause" in progress and progress["pause"]["question"] == _digest(turn):
         return progress["pause"]["data"]
-    progress.pop("pause", None)
+    await _withdraw(turn, progress.pop("pause", {}).get("asks", ()))
     return None
 
 
@@ -56,11 +64,22 @@ async def decide(
             'Hosted(..., approval="NAME"), and add an Approvals agent to the node'
         )
     if store is None:
-        return [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
+        try:
+            return [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
+        except BaseException as error:
+            await turn._after_failure(error, partial(_withdraw, turn, [turn.ctx.message_id]))
+            raise
     history, asked = turn._history, sha256(ascii((turn.ctx.origin, list(calls))).encode()).hexdigest()
     earlier = history.progress.get("pause", {})
     decided: dict[str, str] = earlier["decided"] if earlier.get("calls") == asked else {}
-    history.progress["pause"] = {"question": _digest(turn), "data": data, "calls": asked, "decided": decided}
+    asks = [*earlier.get("asks", ()), turn.ctx.message_id][-REMEMBERED_ASKS:]
+    history.progress["pause"] = {
+        "question": _digest(turn),
+        "data": data,
+        "calls": asked,
+        "decided": decided,
+        "asks": asks,
+    }
     await store()
 
     async def wait(number: int) -> None:
@@ -84,10 +103,15 @@ async def decide(
 
 async def _decision(turn: HostedTurn, call: PausedCall) -> str:
     try:
-        await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx))
+        await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
     except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
         return f"{call[0]} was not called: {clip(said(error), 2000)}"
     return ""
+
+
+async def _withdraw(turn: HostedTurn, message_ids: Collection[str]) -> None:
+    if any(message_ids) and isinstance(desk := turn.ctx._host.approvals, _WithdrawingDesk):
+        await desk._withdraw_stored(turn.ctx.me, set(message_ids) - {""})
 
 
 def _digest(turn: HostedTurn) -> str:

@@ -55,7 +55,7 @@ class PydanticAdapter(Adapter):
         options: dict[str, Any] = {"infer_name": False, "deps": turn.deps, **turn.options}
         # The system prompt is dropped with the first turn.
         options["capabilities"] = [*(options.get("capabilities") or ()), ReinjectSystemPrompt(), bus]
-        prompt, pause = prompt_of(Said("user", turn.text, images=tuple(turn.images))), stored_pause(turn)
+        prompt, pause = prompt_of(Said("user", turn.text, images=tuple(turn.images))), await stored_pause(turn)
         messages = messages[: -pause["closing"]] if pause else messages
         while True:
             if pause:

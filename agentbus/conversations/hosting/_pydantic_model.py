@@ -23,7 +23,7 @@ from pydantic_ai.settings import ModelSettings
 
 from ...errors import AnswerCutOff
 from .._chat_types import Said, bytes_of
-from ._calls import ModelCall
+from ._calls import NO_FINISH, ModelCall
 from ._pydantic_messages import FORMAT, MESSAGES, Messages, merged, separated
 from ._request_fitting import RequestFitter
 from ._turn import CURRENT, HostedTurn
@@ -195,7 +195,12 @@ class AnsweringModel(ChargedModel):
                         await self._received(call, "", str(unseen))
                     case _:
                         pass
-        return stream.get()
+        response = stream.get()
+        # Pydantic AI reports "stop" for a chat completion that has ended without a finish reason.
+        is_broken = not getattr(stream, "_has_finish_reason", True) and response.finish_reason == "stop"
+        if is_broken or (response.state == "incomplete" and response.finish_reason is None):
+            return replace(response, provider_details={"finish_reason": NO_FINISH})
+        return response
 
     async def _received(self, call: ModelCall, text: str, unseen: str = "") -> None:
         call.count(bytes_of(text + unseen))

@@ -108,6 +108,7 @@ class HostedTurn:
         self._thread = threading.get_ident()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._open: dict[object, Future[BaseException | None]] = {}
+        self._model_keys: set[object] = set()
         self._begun = self._ended = False
         self._answers_refusal: Callable[[ToolSpec], bool] = lambda _: False
 
@@ -209,6 +210,8 @@ class HostedTurn:
         manager is exited when the turn ends.
         """
         entered, ended = Future[None](), self._open.setdefault(key, Future())
+        if isinstance(call, ModelCall):
+            self._model_keys.add(key)
         entered.set_running_or_notify_cancel()
         held = self._submit(partial(_hold, call, entered, ended))
         held.add_done_callback(lambda _: entered.done() or entered.set_exception(_error_of(held)))
@@ -218,7 +221,7 @@ class HostedTurn:
         """Exit the context manager that `begin` entered under this key, if any. Any thread may call this method."""
         if (ended := self._open.pop(key, None)) and ended.set_running_or_notify_cancel():
             ended.set_result(error)
-            self._costs.failures += [error] if error else []
+            self._costs.failures += [error] if error and key in self._model_keys else []
 
     async def _run(self, adapter: Adapter) -> None:
         CURRENT.set(self)
@@ -292,8 +295,10 @@ class HostedTurn:
         written = arguments if isinstance(arguments, str) else json.dumps(arguments)
         return await self._reporting_waits(box.call(Call("", name, written), self.ctx))
 
-    async def _reporting_waits(self, work: Coroutine[Any, Any, Any]) -> Any:
-        async with aclosing(together(lasting(self.session, self.ctx), [work])) as pieces:
+    async def _reporting_waits(self, work: Coroutine[Any, Any, Any], scope: str = "") -> Any:
+        """Await `work`. An approval that it requests counts for a repeated call with the same session and `scope`."""
+        session = lasting(self.session, self.ctx)
+        async with aclosing(together(session and session + scope, [work])) as pieces:
             async for piece in pieces:
                 if not isinstance(piece, str):
                     return piece[0]

@@ -10,7 +10,8 @@ whose agent no longer responds. If several agents try this, compare-and-set pick
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 
@@ -84,6 +85,10 @@ class ApprovalStore:
             return None
         kept = decode_kept(entry.value) if entry is not None else None
         return (kept, entry.revision) if entry is not None and kept is not None else None
+
+    async def has(self, place: str) -> bool:
+        """Return whether a call is stored under a key. Raises the same errors as `keep`."""
+        return await get_confirmed(await self._opened(), place) is not None
 
     async def take(self, place: str, revision: int) -> bool:
         """Remove a call, and return whether it was still stored. Only one of several competing callers gets True."""
@@ -229,6 +234,14 @@ class ApprovalRecovery:
             await self.shelf.remove(place)
         else:
             await self.shelf.keep(place, self._encoded(call, answers))
+
+    async def discard(self, agent: str, message_ids: Collection[str]) -> None:
+        """Delete the stored calls that an agent has made for these requests, if the storage is available."""
+        with suppress(AgentBusError):
+            async with self.shelf.lock:
+                for place, kept, _ in await self.shelf.all():
+                    if kept.call.agent == agent and kept.call.message_id in message_ids:
+                        await self.shelf.remove(place)
 
     # -- internal ------------------------------------------------------------------------------------------------------
 

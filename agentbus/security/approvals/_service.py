@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from itertools import repeat
 from typing import ClassVar
 
@@ -28,6 +28,7 @@ TICK_S = 0.1
 RESTORE_S = 30.0
 """Seconds between two checks for stored calls of nodes that are gone."""
 REVOKED = "its requester was revoked, or its enrolment has expired"
+ABANDONED = "its requester has abandoned the call"
 
 
 class Approvals(Agent):
@@ -122,6 +123,15 @@ class Approvals(Agent):
         if error is not None:
             raise error
 
+    async def _withdraw_stored(self, agent: str, message_ids: Collection[str]) -> None:
+        """Withdraw the stored calls that an agent has made for these requests, and discard their unused answers.
+
+        An `Approvals` agent on another node stops listing such a call at its next check of the stored calls.
+        """
+        if self._keeper is not None:
+            await self._keeper.discard(agent, message_ids)
+            await self._end_discarded(self._keeper)
+
     def _opened(self, question: Question) -> tuple[Context, ApprovalRecovery]:
         if self._ctx is None or self._keeper is None:
             raise Busy(f"{question.agent}.{question.behavior}: the Approvals agent for {question.approval!r} is closed")
@@ -150,11 +160,11 @@ class Approvals(Agent):
             ctx.log.info("approval needed", **{**facts(call), "id": id}, within_s=wait_s)
         return id
 
-    def _withdraw(self, id: str) -> None:  # noqa: A002
+    def _withdraw(self, id: str, why: str = "") -> None:  # noqa: A002
         self._settles.pop(id, None)
         ctx = self._ctx
         if ctx is not None:
-            for effect in self._docket.handle(Gone(id), ctx.now()):
+            for effect in self._docket.handle(Gone(id, why) if why else Gone(id), ctx.now()):
                 if isinstance(effect, Decided):
                     self._end(effect, ctx)
 
@@ -227,11 +237,20 @@ class Approvals(Agent):
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
-    @staticmethod
-    async def _restore(keeper: ApprovalRecovery) -> None:
+    async def _restore(self, keeper: ApprovalRecovery) -> None:
         while True:
             await keeper.restore()
             await asyncio.sleep(RESTORE_S)
+            await self._end_discarded(keeper)
+
+    async def _end_discarded(self, keeper: ApprovalRecovery) -> None:
+        """End the pending calls for which no requester waits, and which are no longer stored."""
+        shelf = keeper.shelf
+        with suppress(AgentBusError):  # The next check tries again.
+            for id in shelf.places.keys() - self._settles.keys():  # noqa: A001
+                async with shelf.lock:
+                    if id in shelf.places and id not in self._settles and not await shelf.has(shelf.places[id]):
+                        self._withdraw(id, ABANDONED)
 
     def _read(self, request: AnswerRequest, ctx: Context) -> Answered:
         return self._approvers.answered(request, ctx.realm, ctx.clock())
