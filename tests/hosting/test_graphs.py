@@ -1,17 +1,20 @@
 """The checkpointer, the store, the interrupts and the streams of hosted graphs."""
 
 import asyncio
+import operator
 import warnings
 from base64 import b64encode
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import ClassVar, TypedDict
+from typing import Annotated, ClassVar, TypedDict
 
 import pytest
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.language_models import FakeListChatModel
 from langchain_core.language_models.fake_chat_models import FakeListChatModelError
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
@@ -446,3 +449,110 @@ async def test_a_finished_message_and_the_text_after_a_broken_stream_start_a_par
 
     await host(node, chain(retry, count))
     assert await say(node, "When?") == "Sun\n\nMonday.\n\nI see 2"
+
+
+async def denied(node, text):
+    """Ask, deny the call that waits, and return its name."""
+    async with node.stream(Ask(text=text, session="anna"), Part, to="support", timeout_s=60) as parts:
+        assert (await anext(parts)).waits_for == "spending"
+        ((where, call),) = await waiting(node, desks=1)
+        await decide(node, where, call, approved=False, desks=1)
+        with pytest.raises(AgentBusError, match="was not called"):
+            await anext(parts)
+    return call.behavior
+
+
+class Aside(MessagesState):
+    chat: list
+
+
+@pytest.mark.parametrize(("field", "parallel"), [("chat", False), ("messages", True)])
+async def test_no_ask_passes_a_breakpoint_before_a_tool_call(node, field, parallel):
+    def plan(state):
+        return {field: [AIMessage("", tool_calls=[{"id": "a", "name": "pay", "args": {}}])]}
+
+    def tools(state):
+        paid.append(1)
+
+    def address(state):
+        return answer(interrupt("Your address?"))
+
+    paid, graph = [], chain(plan, tools, state=Aside, interrupt_before=["tools"])
+    if parallel:
+        builder = StateGraph(MessagesState).add_node("pay", graph).add_node(address)
+        graph = builder.add_edge(START, "pay").add_edge(START, "address").compile()
+    await host(node, graph, approval="spending")
+    assert (await denied(node, "go"), await denied(node, "yes"), paid) == ("pay", "pay", [])
+    async with node.stream(Ask(text="now", session="anna"), Part, to="support", timeout_s=60) as parts:
+        await anext(parts)
+        await decide(node, *(await waiting(node, desks=1))[0], desks=1)
+        assert ("Your address?" in [part.text async for part in parts], paid) == (parallel, [1])
+
+
+async def test_a_denial_that_the_middleware_does_not_allow_is_refused(node):
+    def pay() -> str:
+        """Pays."""
+        return "paid"
+
+    async with ScriptedServer() as server, client_of(server.url) as client:
+        middleware = HumanInTheLoopMiddleware({"pay": {"allowed_decisions": ["approve", "edit"]}})
+        await host(
+            node, create_agent(model_of("langgraph", client), [pay], middleware=[middleware]), approval="spending"
+        )
+        assert await denied(node, "pay {}") == "pay"
+
+
+class Plain(TypedDict):
+    messages: Annotated[list, operator.add]
+
+
+@pytest.mark.parametrize("item", ["text", {"role": "user", "content": "text"}])
+async def test_messages_that_are_plain_values_stay_plain(node, item):
+    def kinds(state):
+        return {"messages": [item]}
+
+    options = {"to_input": lambda ask: {"messages": [item]}}
+    await host(
+        node, chain(kinds, state=Plain), to_answer=lambda s: {type(m).__name__ for m in s["messages"]}, **options
+    )
+    assert [await request(node, text) for text in "ab"] == [f'["{type(item).__name__}"]'] * 2
+
+
+async def test_the_artifact_of_a_tool_is_kept(node):
+    def find(state):
+        seen.extend(each.artifact for each in state["messages"] if each.type == "tool")
+        return {"messages": [ToolMessage("found", tool_call_id="a", artifact=[b"\xff", {1}]), AIMessage("done")]}
+
+    seen = []
+    await host(node, chain(find))
+    for text in "ab":
+        await say(node, text)
+    assert seen == [[b"\xff", {1}]]
+
+
+async def test_a_cut_text_is_an_error_only_if_the_answer_is_made_from_it(node):
+    def script(messages, tools):
+        return [messages[-1]["content"], Fault(finish="length")]
+
+    async with ScriptedServer(script) as server, client_of(server.url) as client:
+
+        async def reply(state):
+            text = (await model_of("langgraph", client).ainvoke(state["messages"][-1:])).text
+            return answer("a whole answer" if text == "a" else text.replace("\n", " "))
+
+        await host(node, chain(reply))
+        assert await request(node, "a") == "a whole answer"
+        with pytest.raises(AgentBusError, match="AnswerCutOff"):
+            await request(node, "First\ncut the")
+
+
+async def test_a_model_call_in_the_tool_of_a_subgraph_is_not_streamed(node):
+    async def think() -> str:
+        """Thinks."""
+        await chat({})
+        return "done"
+
+    async with ScriptedServer() as server, client_of(server.url) as client:
+        inner = create_agent(model_of("langgraph", client), [think])
+        await host(node, StateGraph(MessagesState).add_node("inner", inner).add_edge(START, "inner").compile())
+        assert await say(node, "think {}") == "The tool said: done"

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.conversations import Ask, Budget, Fault, Part, ScriptedServer, Usage, tool
+from agentbus.conversations import Ask, Budget, Fault, Hosted, Part, ScriptedServer, Usage, tool
 from agentbus.conversations.models._scripted_chunks import ScriptedAnswer
 from agentbus.conversations.models._scripted_server import Chunk
 from agentbus.conversations.sessions import read_session
@@ -438,10 +438,29 @@ async def test_the_clock_of_a_tool_on_the_bus_stops_while_a_specialist_waits_for
         return messages[-1]["content"] if messages[-1]["role"] == "tool" else ordering(messages, tools)
 
     agents = [Approvals([ANNA.public]), Billing(), Desk()]
-    async with serving(framework, script, agents=agents, tools=["agent:desk"]) as (node, _):
+    async with serving(framework, script, agents=agents, tools=["agent:desk"]) as (node, _):  # noqa: SIM117
         async with node.stream(Ask(text="1"), Part, to="support", timeout_s=290) as answer:
             assert [await anext(answer), await anext(answer)][1].waits_for == "refunds"
             await skip(150)
             ((where, call),) = await waiting(node, desks=1)
             await decide(node, where, call, desks=1)
             assert "".join([part.text async for part in answer]) == "refunded"
+
+
+@every_framework
+async def test_a_full_session_that_refuses_runs_no_further_tools(framework):
+    class Small(Hosted):
+        session_limit = 8000
+
+    orders = []
+
+    async def order(item: str) -> str:
+        """Orders."""
+        orders.append(item)
+        return "line " * 3000
+
+    async with serving(framework, ordering, own=[order], kind=Small, overflow="refuse") as (node, _):
+        for item in "ab":
+            with pytest.raises(AgentBusError, match="SessionFull"):
+                await say(node, item)
+    assert orders == ["a"]

@@ -11,7 +11,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 
 from agentbus import Node
 from agentbus.conversations import Ask, Hosted, Part, ScriptedServer
-from agentbus.conversations.sessions import read_session
+from agentbus.conversations.sessions import delete_session, read_session
 from agentbus.errors import AgentBusError
 from agentbus.security.approvals import Approvals
 from agentbus.security.approvals._persistence import BUCKET, BUCKET_BYTES
@@ -72,13 +72,15 @@ class World:
         hosted = Hosted(self.agent(), **options)
         return Node(URL, name=node, agents=[Approvals([ANNA.public]), hosted], drain_s=0.01)
 
-    async def paused(self, text, count=1):
+    async def paused(self, text, count=1, **fields):
         """Start a turn, and return its task when `count` approvals wait."""
         asked = asyncio.Semaphore(0)
 
         async def turn():
             words = []
-            async with self.node.stream(Ask(text=text, session="anna"), Part, to="support", timeout_s=60) as answer:
+            async with self.node.stream(
+                Ask(text=text, session="anna", **fields), Part, to="support", timeout_s=60
+            ) as answer:
                 async for part in answer:
                     words.append(part.text)
                     if part.waits_for == "spending" and part.question_id:
@@ -92,9 +94,9 @@ class World:
             assert not task.done(), task.result()
         return task
 
-    async def left(self, text):
+    async def left(self, text, **fields):
         """Start a turn, and leave it when its call is stored."""
-        turn = await self.paused(text)
+        turn = await self.paused(text, **fields)
         while not await self.stored_calls():  # noqa: ASYNC110
             await asyncio.sleep(0)
         turn.cancel()
@@ -104,7 +106,7 @@ class World:
         return await Bucket.open(self.node.transport, BUCKET, realm=self.node.subjects.realm, max_bytes=BUCKET_BYTES)
 
     async def stored_calls(self):
-        return await (await self.bucket()).entries("approvals.calls.>")
+        return list(await (await self.bucket()).entries("approvals.calls.>"))
 
     async def stored(self):
         return await read_session(self.node.transport, self.node.subjects.realm, "support", "anna")
@@ -259,3 +261,29 @@ async def test_a_deferred_call_that_needs_an_outside_result_is_refused(world):
         with pytest.raises(AgentBusError, match="needs a result from outside"):
             await say(world.node, "pay 500")
         assert await say(world.node, "hi") == "fine"
+
+
+@every_framework
+async def test_a_chat_client_that_repeats_its_request_continues_the_pause(world):
+    history = Ask.History(messages=[Ask.Message(role="user", text="hi"), Ask.Message(role="assistant", text="hello")])
+    async with world.process():
+        await world.left("pay 500 look", history=history)
+        turn = await world.paused("pay 500 look", history=history)
+        await world.sign(500)
+        await turn
+        assert (sorted(map(str, world.paid)), len(world.server.requests)) == (["500", "look"], 2)
+        await world.left("pay 700", history=history)
+        await world.node.request(Ask(text="no", session="anna", history=history), Part, to="support", timeout_s=60)
+        assert await waiting(world.node, desks=1) == []
+
+
+@pytest.mark.parametrize(("framework", "durable"), [*((each, False) for each in FRAMEWORKS), ("pydantic-ai", True)])
+async def test_a_call_is_not_made_after_its_session_was_deleted(world, durable):
+    async with world.process(durable=durable):
+        await say(world.node, "hello")
+        turn = await world.paused("pay 500")
+        await delete_session(world.node.transport, world.node.subjects.realm, "support", "anna")
+        await world.sign(500)
+        with pytest.raises(AgentBusError, match="it was deleted"):
+            await turn
+        assert world.paid == []

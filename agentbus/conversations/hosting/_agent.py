@@ -36,6 +36,7 @@ from ..tools._remote_tools import AgentTool, ToolQuery, find_from_node, parse_qu
 from ..tools._toolbox import named
 from ._calls import TurnCosts
 from ._history import NativeHistory
+from ._pauses import recover_pause
 from ._turn import Adapter, HostedTurn, streamed
 
 if TYPE_CHECKING:
@@ -191,7 +192,9 @@ class Hosted(Agent):
             )
         sent: list[str] = []
         async with session_for(ctx, ask, limit=self.session_limit, overflow=self._overflow) as opened:
+            await recover_pause(opened, ask)
             history = NativeHistory(opened, self._adapter.framework, self.session_limit, self._adapter._format)
+            history.check_room()
             costs = TurnCosts(self.budget, self.price, self.longest, self._caps)
             turn = HostedTurn(opened, history, costs, await self._toolbox(ctx))
             if turn.durable:  # a resumed turn needs the tools that its recorded answers call

@@ -12,6 +12,7 @@ import json
 from base64 import b64encode, urlsafe_b64encode
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar, cast
 
@@ -73,6 +74,7 @@ class NativeHistory:
         progress: JSON values that are stored with the history, and tell the next turn where a run has stopped.
         output: The answer of a turn whose messages do not end with it. It is stored for display, and so that a client's
             history can be compared with the session.
+        is_full: Whether a write has exceeded the limit.
         outgrown: The questions of the turns that no longer fit into the model's context.
     """
 
@@ -83,6 +85,7 @@ class NativeHistory:
         self.pinned = [each for each in session.said if each.pinned]
         self.progress: dict[str, Any] = {}
         self.output = ""
+        self.is_full = False
         self.outgrown: Counter[str] = Counter()
         self._framework = framework
         self._format = form
@@ -161,6 +164,21 @@ class NativeHistory:
         rest = (each for each in self.session.said if (each.role, each.text) != ("system", PROGRESS))
         await self.session.replace([*rest, *self._progress()])
 
+    async def mark_full(self) -> None:
+        """Record that the session refuses further turns, so that they do not run tools which it cannot remember."""
+        if self.is_full and self.session.overflow == "refuse" and not self.session.supplied:
+            await self.session.settle()
+            self.progress = progress_in(self.session.said) | {"full": self.limit}
+            await self.store_progress()
+
+    def check_room(self) -> None:
+        """Raise `SessionFull` if `mark_full` has closed the session, unless its limit has been raised since."""
+        if self.session.overflow == "refuse" and progress_in(self.session.said).get("full", 0) >= self.limit:
+            raise SessionFull(
+                f"session {self.session.name!r} has reached its limit of {self.limit} bytes, and has "
+                "overflow='refuse'. Use another session, or raise Hosted.session_limit"
+            )
+
     async def restore(self) -> None:
         """Undo what this turn has stored."""
         await self.session.settle()
@@ -196,6 +214,7 @@ class NativeHistory:
         return self._stored(said, [], message=self._format.dump(self._format.plain(said)))
 
     def _full(self, size: int, why: str) -> SessionFull:
+        self.is_full = True
         return SessionFull(
             f"session {self.session.name!r}: {size} bytes are more than its limit of {self.limit}, {why}, or raise "
             "Hosted.session_limit"
@@ -226,6 +245,15 @@ class NativeHistory:
         for cid in missing:
             record = _without(record, cid)
         return record
+
+
+def progress_in(said: Sequence[Said]) -> dict[str, Any]:
+    """Return the progress that is stored among these messages, without its images."""
+    with suppress(ValueError, KeyError, TypeError):  # reading the history reports the damage
+        for each in said:
+            if (each.role, each.text) == ("system", PROGRESS):
+                return json.loads(each.native)["progress"]
+    return {}
 
 
 def data_url(image: Image) -> str:

@@ -7,7 +7,14 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from langchain_core.messages import AIMessage, AIMessageChunk, BaseMessage, HumanMessage, ToolMessage
+from langchain_core.messages import (
+    AIMessage,
+    AIMessageChunk,
+    BaseMessage,
+    HumanMessage,
+    ToolMessage,
+    convert_to_openai_messages,
+)
 from langchain_core.messages.tool import invalid_tool_call
 
 from .._chat_types import Call, Role, Said
@@ -51,6 +58,13 @@ def filled(message: BaseMessage) -> BaseMessage:
     )
     has_content = message.content.strip() if isinstance(message.content, str) else message.content
     return _with_text(message, NO_ANSWER.text) if is_empty and not has_content else message
+
+
+def in_form_of(own: Sequence[object], messages: list[Any]) -> list[Any]:
+    """Convert messages for a graph whose own messages are dictionaries."""
+    if own and all(isinstance(each, dict) for each in own):
+        return [convert_to_openai_messages(each) for each in messages]
+    return messages
 
 
 def repair_calls(message: BaseMessage, chunks: list[AIMessageChunk]) -> None:

@@ -71,6 +71,7 @@ class LangGraphAdapter(Adapter):
             graph=graph if own_checkpointer else _with_snapshots(graph),
             serializer=JsonPlusSerializer(pickle_fallback=False, allowed_msgpack_modules=types),
             tools=tools,
+            tool_nodes=frozenset(name for name, node in nodes if isinstance(node, ToolNode)),
             has_breakpoints=any(
                 getattr(each, f"interrupt_{at}_nodes", ()) for each in graphs for at in ("before", "after")
             ),

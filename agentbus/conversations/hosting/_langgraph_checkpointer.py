@@ -27,7 +27,7 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.checkpoint.serde.types import _DeltaSnapshot, _TranscriptRef
 
 from .._chat_types import shared
-from ._history import NativeHistory, encodings
+from ._history import NativeHistory, StoredMessage, encodings
 from ._langchain_messages import FORMAT
 
 IN_MEMORY = JsonPlusSerializer(pickle_fallback=False, allowed_msgpack_modules=True)
@@ -95,7 +95,7 @@ class SessionCheckpointer(InMemorySaver):
         """Restore the checkpoints from what `NativeHistory.read` has returned."""
         values: dict[str, Any] = self._decode(state) if state else {}
         if messages and "messages" in self._fields:
-            values["messages"] = messages_from_dict(messages)
+            values["messages"] = [self._loaded(each) for each in messages]
         stored = self._history.progress.get("checkpoints")
         records: list[dict[str, Any]] = self._decode(stored) if stored else []
         if values and not records:
@@ -121,16 +121,38 @@ class SessionCheckpointer(InMemorySaver):
                 values = {name: channels.pop(name) for name in self._fields if name in channels}
             values = {name: value for name, value in values.items() if name not in without}
             messages = messages_in(values)
-            if messages:
-                del values["messages"]
+            originals: Sequence[Any] = values.pop("messages") if messages else ()
             history, limit = self._history, self._history.limit
             history.progress["checkpoints"] = self._encode(records)
             while len(str(history.progress["checkpoints"])) - self._image_bytes() > limit // 2:
                 if history.session.overflow == "refuse" or not _drop_old_turns(records):
                     break
                 history.progress["checkpoints"] = self._encode(records)
-            stored = FORMAT.stored(_with_shorter_results(messages, limit // 2))
+            shorter = _with_shorter_results(messages, limit // 2)
+            stored = list(map(self._stored, originals, messages, shorter))
             await history.store(stored, self._encode(values) if values else None, strict=True)
+
+    def _stored(self, original: Any, message: BaseMessage, shorter: BaseMessage) -> StoredMessage:
+        """Store a message as JSON. The serializer keeps an artifact, and an item that is not a LangChain message."""
+        if isinstance(original, BaseMessage):
+            if (artifact := getattr(shorter, "artifact", None)) is None:
+                value = FORMAT.dump(shorter)
+            else:
+                value = FORMAT.dump(shorter.model_copy(update={"artifact": None})) | {
+                    "artifact": self._encode(artifact)
+                }
+        else:
+            is_cut = shorter is not message and isinstance(original, dict)
+            value = {"original": self._encode({**original, "content": shorter.content} if is_cut else original)}
+        return StoredMessage(value, FORMAT.view(shorter))
+
+    def _loaded(self, value: dict[str, Any]) -> Any:
+        if "original" in value:
+            return self._decode(value["original"])
+        (message,) = messages_from_dict([value])
+        return (
+            message.model_copy(update={"artifact": self._decode(value["artifact"])}) if "artifact" in value else message
+        )
 
     def _root(self, records: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
         own = [each for each in records if (each["thread"], each["namespace"]) == (self._thread, "")]
@@ -215,7 +237,9 @@ def _drop_old_turns(records: Sequence[dict[str, Any]]) -> bool:
         starts = [position for position, each in enumerate(messages) if each.type == "human"]
         if len(starts) > 1:
             first, dropped = starts[len(starts) // 2], True
-            values["messages"] = [each for at, each in enumerate(messages) if at >= first or each.type == "system"]
+            values["messages"] = [
+                values["messages"][at] for at, each in enumerate(messages) if at >= first or each.type == "system"
+            ]
     return dropped
 
 

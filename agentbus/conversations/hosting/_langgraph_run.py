@@ -25,7 +25,6 @@ from langchain_core.runnables.config import merge_configs
 from langchain_core.tools import BaseTool
 from langgraph.channels import LastValue
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
-from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, StateSnapshot
 from pydantic_core import to_jsonable_python
 
@@ -38,7 +37,7 @@ from ..sessions import SessionFull
 from ..sessions._history_trimming import NO_RESULT
 from ..tools._result_formatting import whole_text_of
 from ._langchain_callbacks import CallTracker
-from ._langchain_messages import FORMAT, closing, is_json, open_calls
+from ._langchain_messages import FORMAT, closing, in_form_of, is_json, open_calls
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
 from ._langgraph_store import SharedStore
 from ._pauses import UNDECIDED, PausedCall, decide, stored_pause
@@ -46,6 +45,9 @@ from ._turn import HostedTurn
 
 OUTPUT = "structured_response"
 """The key under which LangChain's agents return structured output."""
+
+CHANCE_LETTERS = 20
+"""The length from which a text does not occur in another text by chance."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +57,7 @@ class HostedGraph:
     graph: Any
     serializer: JsonPlusSerializer
     tools: Mapping[str, BaseTool]
+    tool_nodes: frozenset[str]
     has_breakpoints: bool
     to_input: Callable[[Ask], Any] | None
     to_answer: Callable[[Any], Any] | None
@@ -112,7 +115,7 @@ class GraphRun:
             await self._turn._after_failure(error, partial(self._store_failure, before, error))
             raise
         for text, error in self._calls.cut:
-            if text.strip() in output if text.strip() else not output:
+            if _is_made_from(output, text):
                 raise error
         is_structured = not self._hosted.to_answer and not state.next and _values(state).get(OUTPUT) is not None
         was_streamed = is_json(self._sent) if is_structured else output in self._sent
@@ -160,8 +163,9 @@ class GraphRun:
         given: Any = await _called(to_input, turn._ask) if to_input else {"messages": [question]}
         if not (isinstance(given, dict) and isinstance(cast("Any", given).get("messages"), list)):
             return cast("Any", given)
+        earlier = in_form_of(cast("Any", given["messages"]), earlier)
         if isinstance(self._graph.channels.get("messages"), LastValue):  # without a reducer, the input replaces all
-            earlier = [*messages_in(state.values), *earlier]
+            earlier = [*(_values(state).get("messages") or ()), *earlier]
         return cast("Any", {**given, "messages": [*earlier, *given["messages"]]})
 
     async def _question(self, state: StateSnapshot) -> Any:
@@ -171,6 +175,8 @@ class GraphRun:
             state = await self._graph.aget_state(state.config)
         missing = UNDECIDED if progress.pop("paused", "") else NO_RESULT
         earlier = closing(messages_in(state.values), progress.pop("ran", {}), missing, progress.pop("answer", ""))
+        if earlier and all(isinstance(each, str) for each in _values(state).get("messages") or [None]):
+            earlier = []  # a list of strings has no roles, and needs no repair
         pinned = [] if self._saver else [FORMAT.plain(each) for each in self._history.pinned]
         return await self._input(state, [*earlier, *pinned])
 
@@ -192,8 +198,8 @@ class GraphRun:
     async def _paused_calls(self, state: StateSnapshot) -> dict[str, list[PausedCall]]:
         """Return the calls that need a signature, by the id of their interrupt. A breakpoint has the empty id."""
         everything = self._hosted.approve_interrupts
+        calls = list(_open_calls(await self._graph.aget_state(self._config, subgraphs=True)))
         if not state.interrupts:
-            calls = list(_open_calls(await self._graph.aget_state(self._config, subgraphs=True)))
             return {"": calls or [(name, {}) for name in state.next]} if calls or everything else {}
         found = {each.id: _requested_calls(each.value) for each in state.interrupts}
         for task in state.tasks if everything else ():
@@ -201,7 +207,7 @@ class GraphRun:
                 if each.id in found and not found[each.id]:
                     value = _plain(each.value)
                     found[each.id] = [(task.name, value if isinstance(value, dict) else {"question": value})]
-        return {key: calls for key, calls in found.items() if calls}
+        return {key: each for key, each in (found | {"": calls}).items() if each}
 
     async def _approved(self, state: StateSnapshot) -> Any:
         """Wait for the approvers, and return the input that resumes the graph with their decisions."""
@@ -212,7 +218,8 @@ class GraphRun:
         self._has_acted = True
         values = {each.id: each.value for each in state.interrupts}
         resume = {key: _response(values.get(key), [next(reasons) for _ in each]) for key, each in paused.items()}
-        return Command(resume=resume) if state.interrupts else None
+        resume.pop("", None)
+        return Command(resume=resume) if resume else None
 
     # -- the output ------------------------------------------------------------------------------------------------
 
@@ -251,7 +258,7 @@ class GraphRun:
         nodes = self._graph.nodes
         if self._hosted.stream_nodes is not None:
             return self._turn.streams and not self._hosted.stream_nodes.isdisjoint(path)
-        in_tool = isinstance(getattr(nodes.get(path[0]), "bound", None), ToolNode)
+        in_tool = not self._hosted.tool_nodes.isdisjoint(path)
         return self._turn.streams and not in_tool and "generate_structured_response" not in nodes
 
     async def _output(self, state: StateSnapshot) -> str:
@@ -331,18 +338,31 @@ def _requested_calls(value: Any) -> list[PausedCall]:
 def _response(value: Any, reasons: list[str]) -> Any:
     """Return the value that resumes an interrupt. Raises `Refused` if the graph has no known way to handle a denial."""
     decisions = [{"type": "reject", "message": reason} if reason else {"type": "approve"} for reason in reasons]
-    if not _requested_calls(value):
+    if not (calls := _requested_calls(value)):
         if any(reasons):  # the graph may ignore the value of its interrupt
             raise Refused(next(filter(None, reasons)))
         return True
+    allowed = {each["action_name"]: each["allowed_decisions"] for each in value.get("review_configs", ())}
+    for (name, _), reason in zip(calls, reasons, strict=True):
+        if reason and "reject" not in allowed.get(name, value.get("allowed_decisions", ["reject"])):
+            raise Refused(reason)
     return {"decisions": decisions} if "action_requests" in value else decisions[0]
 
 
 def _open_calls(state: StateSnapshot) -> Iterator[PausedCall]:
-    yield from ((call["name"], _plain(call["args"])) for call in open_calls(messages_in(state.values)))
+    """Yield the tool calls that wait at a breakpoint of a graph or its subgraphs, in any field of their states."""
+    for value in _values(state).values() if state.next and not state.interrupts else ():
+        messages = messages_in({"messages": [value] if isinstance(value, AIMessage) else value})
+        yield from ((call["name"], _plain(call["args"])) for call in open_calls(messages))
     for task in state.tasks:
         if isinstance(task.state, StateSnapshot):
             yield from _open_calls(task.state)
+
+
+def _is_made_from(output: str, text: str) -> bool:
+    """Return whether the output contains a model's text, perhaps tidied. A short text may occur in it by chance."""
+    whole, part = ("".join(filter(str.isalnum, each.casefold())) for each in (output, text))
+    return part in whole and len(part) >= min(len(whole) / 2, CHANCE_LETTERS)
 
 
 def _is_open(state: StateSnapshot) -> bool:

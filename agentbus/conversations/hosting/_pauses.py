@@ -13,9 +13,14 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Protocol, runtime_checkable
 
+from ...agents._handler_context import Context
 from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
 from ...messaging._serialization import clip
+from .._wire_messages import Ask
+from ..sessions import Session
+from ..sessions._supplied_history import chat_digest
 from ..tools._tool_call_approval import ApprovalRule, wait_for
+from ._history import progress_in
 from ._turn import HostedTurn
 
 UNDECIDED = "No result: the turn ended before this call was approved and had finished."
@@ -32,12 +37,23 @@ class _WithdrawingDesk(Protocol):
     async def _withdraw_stored(self, agent: str, message_ids: Collection[str]) -> None: ...
 
 
+async def recover_pause(session: Session, ask: Ask) -> None:
+    """Keep a paused session if a chat client repeats its request. The client's history would otherwise replace it."""
+    stored = session._outdated if session.supplied else None
+    if stored and (pause := progress_in(stored).get("pause")):
+        if pause.get("chat") == chat_digest(ask, "").hex():
+            await session.replace(stored)
+            session.supplied = False
+        else:
+            await _withdraw(session.ctx, pause.get("asks", ()))
+
+
 async def stored_pause(turn: HostedTurn) -> dict[str, Any] | None:
     """Return the data of the stored pause if the turn repeats its question. Otherwise abandon the pause."""
     progress = turn._history.progress
     if "pause" in progress and progress["pause"]["question"] == _digest(turn):
         return progress["pause"]["data"]
-    await _withdraw(turn, progress.pop("pause", {}).get("asks", ()))
+    await _withdraw(turn.ctx, progress.pop("pause", {}).get("asks", ()))
     return None
 
 
@@ -65,21 +81,19 @@ async def decide(
         )
     if store is None:
         try:
-            return [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
+            reasons = [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
         except BaseException as error:
-            await turn._after_failure(error, partial(_withdraw, turn, [turn.ctx.message_id]))
+            await turn._after_failure(error, partial(_withdraw, turn.ctx, [turn.ctx.message_id]))
             raise
+        if turn._history.session._outdated is None:
+            await turn._history.store_progress()  # fails if the session has been deleted
+        return reasons
     history, asked = turn._history, sha256(ascii((turn.ctx.origin, list(calls))).encode()).hexdigest()
     earlier = history.progress.get("pause", {})
     decided: dict[str, str] = earlier["decided"] if earlier.get("calls") == asked else {}
     asks = [*earlier.get("asks", ()), turn.ctx.message_id][-REMEMBERED_ASKS:]
-    history.progress["pause"] = {
-        "question": _digest(turn),
-        "data": data,
-        "calls": asked,
-        "decided": decided,
-        "asks": asks,
-    }
+    pause = {"question": _digest(turn), "chat": chat_digest(turn._ask, "").hex(), "asks": asks}
+    history.progress["pause"] = pause | {"data": data, "calls": asked, "decided": decided}
     await store()
 
     async def wait(number: int) -> None:
@@ -95,8 +109,8 @@ async def decide(
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
     reasons = [decided.pop(str(number)) for number in range(len(calls))]
-    if len(calls) > 1:  # after a crash during the calls, they need new approvals
-        await history.store_progress()
+    # After a crash during the calls, they need new approvals. The write fails if the session has been deleted.
+    await history.store_progress()
     del history.progress["pause"]
     return reasons
 
@@ -109,9 +123,9 @@ async def _decision(turn: HostedTurn, call: PausedCall) -> str:
     return ""
 
 
-async def _withdraw(turn: HostedTurn, message_ids: Collection[str]) -> None:
-    if any(message_ids) and isinstance(desk := turn.ctx._host.approvals, _WithdrawingDesk):
-        await desk._withdraw_stored(turn.ctx.me, set(message_ids) - {""})
+async def _withdraw(ctx: Context, message_ids: Collection[str]) -> None:
+    if any(message_ids) and isinstance(desk := ctx._host.approvals, _WithdrawingDesk):
+        await desk._withdraw_stored(ctx.me, set(message_ids) - {""})
 
 
 def _digest(turn: HostedTurn) -> str:

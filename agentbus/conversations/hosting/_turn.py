@@ -29,8 +29,8 @@ from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
 from .._remote_errors import own_errors
 from .._wire_messages import Ask, Part
-from ..models._context_overflow_errors import overflow_in
-from ..sessions import Session
+from ..models._context_overflow_errors import causes, overflow_in
+from ..sessions import Session, SessionFull
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
 from ..tools._result_formatting import has_secrets, whole_text_of
@@ -109,7 +109,7 @@ class HostedTurn:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._open: dict[object, Future[BaseException | None]] = {}
         self._model_keys: set[object] = set()
-        self._begun = self._ended = False
+        self._begun = self._ended = self._has_called_tools = False
         self._answers_refusal: Callable[[ToolSpec], bool] = lambda _: False
 
     def history(self, parse: Callable[[list[Any], Any], T]) -> T:
@@ -232,6 +232,8 @@ class HostedTurn:
                 await adapter.run(self)
                 return
             except Exception as error:
+                if self._has_called_tools and any(isinstance(each, SessionFull) for each in causes(error)):
+                    await self._after_failure(error, self._history.mark_full)
                 if (failure := self._costs.model_error(error)) is None:
                     raise
                 # The framework may have put the history where the shortening of a single request does not find it.
@@ -265,6 +267,7 @@ class HostedTurn:
 
     async def _send(self, part: Part) -> None:
         self._begun = True
+        self._has_called_tools |= bool(part.tool)
         queue = _chunks.get()
         queue.put_nowait(part)
         await queue.join()

@@ -179,6 +179,7 @@ class ApprovalRecovery:
         self._docket = docket
         self._proofs = proofs
         self._read = read
+        self._responding: tuple[float, set[str]] = (float("-inf"), set())
 
     async def find(self, place: str, question: Question) -> Decided | str | None:
         """Look for an earlier attempt of this call.
@@ -253,9 +254,14 @@ class ApprovalRecovery:
         return self._replay(PendingApprovals(), call, kept.answers) is None
 
     async def _desks(self) -> set[str]:
-        """Return the nodes whose `Approvals` agents respond."""
-        replies = await self._ctx.gather(WaitingRequest(id=NONE), WaitingReply, timeout_s=ANSWER_S)
-        return {reply.message.node for reply in replies}
+        """Return the nodes whose `Approvals` agents respond.
+
+        The check takes `ANSWER_S`, during which answers may wait for the lock. Calls that arrive together share it.
+        """
+        if self._ctx.now() > self._responding[0] + ANSWER_S:
+            replies = await self._ctx.gather(WaitingRequest(id=NONE), WaitingReply, timeout_s=ANSWER_S)
+            self._responding = self._ctx.now(), {reply.message.node for reply in replies}
+        return self._responding[1]
 
     async def _claim(self, place: str, kept: KeptCall, revision: int) -> None:
         """Take over the call of a node that is gone, unless another node was first."""
