@@ -77,7 +77,7 @@ def repair_calls(message: BaseMessage, chunks: list[AIMessageChunk]) -> None:
         return
     pieces = (chunks[0] + chunks[1:]).tool_call_chunks if chunks else []
     if broken := [each for each in pieces if each["args"] and not is_json(each["args"], strict=False)]:
-        whole = AIMessageChunk("", tool_call_chunks=[each for each in pieces if each not in broken])
+        whole = AIMessageChunk(content="", tool_call_chunks=[each for each in pieces if each not in broken])
         invalid = [invalid_tool_call(name=it["name"], args=it["args"], id=it["id"], error=INVALID) for it in broken]
         message.tool_calls, message.invalid_tool_calls = whole.tool_calls, [*whole.invalid_tool_calls, *invalid]
     if len(calls := message.tool_calls) > 1:

@@ -17,7 +17,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
-from typing import Any
+from typing import Any, cast
 
 from langchain_core.messages import BaseMessage, ToolMessage, convert_to_messages, messages_from_dict
 from langchain_core.runnables import RunnableConfig
@@ -143,7 +143,8 @@ class SessionCheckpointer(InMemorySaver):
                 }
         else:
             is_cut = shorter is not message and isinstance(original, dict)
-            value = {"original": self._encode({**original, "content": shorter.content} if is_cut else original)}
+            item = cast("Any", {**original, "content": shorter.content} if is_cut else original)
+            value = {"original": self._encode(item)}
         return StoredMessage(value, FORMAT.view(shorter))
 
     def _loaded(self, value: dict[str, Any]) -> Any:
