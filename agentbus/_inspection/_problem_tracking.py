@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 
 from ._problem_definitions import DEFINITIONS, ProblemDefinition
 
+SETTLE_S = 2.5
+"""A new problem is reported after this many seconds, in which the next poll may find its cause."""
 RECOVERY_S = 15.0
 """After a cause has ended, its effects have this many seconds to end too."""
 
@@ -29,6 +31,8 @@ class Problem:
         own_remedy, own_for_s: These replace the values of the definition.
         causes: The keys of the problems that would explain this one, the most likely first.
         cause: The key of the problem at the root of those, or an empty string. The tracker sets this.
+        reported: Whether the problem gets a notification and an alert. The tracker sets this if the problem has had no
+            known cause for `SETTLE_S`. A loss is reported even if its cause is known.
     """
 
     key: str
@@ -43,6 +47,7 @@ class Problem:
     own_for_s: float = 0.0
     causes: tuple[str, ...] = ()
     cause: str = ""
+    reported: bool = False
 
     @property
     def kind(self) -> str:
@@ -65,11 +70,6 @@ class Problem:
     def summary(self) -> str:
         """The title with the amount."""
         return f"{self.title} ({self.amount})" if self.amount else self.title
-
-    @property
-    def reported(self) -> bool:
-        """Whether the problem gets its own notification and alert. A loss does so even if its cause is known."""
-        return not self.cause or self.kind == "lost"
 
 
 @dataclass(slots=True)
@@ -99,6 +99,7 @@ class ProblemTracker:
 
     def __init__(self) -> None:
         self._known: dict[str, _Symptom] = {}
+        self._causeless_s: dict[str, float] = {}  # since when each listed problem has had no known cause
 
     def update(
         self, symptoms: Iterable[Problem], now_s: float, *, first_look: bool, dismissed: Mapping[str, float]
@@ -132,6 +133,10 @@ class ProblemTracker:
             if key not in hidden and (root not in hidden or each.kind == "lost"):
                 cause = "" if root == key or root in hidden else root
                 listed.append(replace(each, cause=cause, since_s=known[key].since_s))
+        candidates = (each.key for each in listed if not each.cause or each.kind == "lost")
+        self._causeless_s = {key: self._causeless_s.get(key, now_s) for key in candidates}
+        settled = {key for key, since_s in self._causeless_s.items() if now_s - since_s >= SETTLE_S}
+        listed = [replace(each, reported=True) if each.key in settled else each for each in listed]
         return sorted(listed, key=lambda each: (each.kind != "broker", not each.definition.severe, -each.since_s))
 
 

@@ -83,7 +83,7 @@ def short_delays(monkeypatch):
     for name in ("ROUND_S", "BROKER_S"):
         monkeypatch.setattr(_network, name, 0.1)
     monkeypatch.setattr(_notifier, "CHECK_S", 0.1)
-    for module, name in ((_notifier, "OVER_S"), (_notifier, "SETTLE_S"), (_problem_tracking, "RECOVERY_S")):
+    for module, name in ((_notifier, "OVER_S"), (_problem_tracking, "SETTLE_S"), (_problem_tracking, "RECOVERY_S")):
         monkeypatch.setattr(module, name, 0.3)
     for kind, definition in DEFINITIONS.items():
         monkeypatch.setitem(DEFINITIONS, kind, replace(definition, for_s=min(definition.for_s, 0.2)))

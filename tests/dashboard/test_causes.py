@@ -63,6 +63,13 @@ def test_a_problem_waits_for_its_delay_and_hides_nothing_meanwhile():
     ]
 
 
+def test_a_problem_is_reported_only_if_no_cause_is_found_at_the_next_poll():
+    tracker, effect = ProblemTracker(), symptom("failure/a/b", "given_up/n/a")
+    polls = {100: [effect], 102: [effect, symptom("given_up/n/a")], 105: [effect, symptom("given_up/n/a")]}
+    found = [tracker.update(each, now_s, first_look=False, dismissed={}) for now_s, each in polls.items()]
+    assert [[each.key for each in listed if each.reported] for listed in found] == [[], [], ["given_up/n/a"]]
+
+
 def test_a_dismissed_problem_returns_when_it_starts_again():
     found = [
         causes([symptom("singleton/a", since_s=since_s)], dismissed={"singleton/a": 500}) for since_s in (400, 600)
@@ -84,7 +91,7 @@ def after_starts(names, now_s, running=()):
     for at_s in (now_s - 2, now_s):
         fleet.observe(running, [(entry.node, entry.epoch) for entry in history.running.values()], at_s)
     count_replaced_nodes(fleet, history)
-    return causes(node_problems(fleet, history, Incidents(), (), now_s), now_s)
+    return causes(node_problems(fleet, history, Incidents(), (), now_s), now_s + 30)
 
 
 @pytest.mark.parametrize(

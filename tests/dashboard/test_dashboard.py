@@ -24,7 +24,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_SUSPECTED, PeerEvent
 from agentbus.healing._codec import HealingAction
 from agentbus.messaging._realm_event_history import HistoryEntry, HistoryWriter
-from agentbus.monitoring._dashboard import Dashboard, _history_index, _network, _notifier
+from agentbus.monitoring._dashboard import Dashboard, _history_index, _network
 from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
@@ -56,7 +56,7 @@ def url(server):
 def quick_rounds(monkeypatch):
     monkeypatch.setattr(_network, "ROUND_S", 0.2)
     monkeypatch.setattr(_network, "BROKER_S", 0.2)
-    monkeypatch.setattr(_notifier, "SETTLE_S", 0.2)
+    monkeypatch.setattr("agentbus._inspection._problem_tracking.SETTLE_S", 0.2)
 
 
 @asynccontextmanager

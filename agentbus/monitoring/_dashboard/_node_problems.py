@@ -20,8 +20,9 @@ from ._incidents import Incidents
 
 CRASH_LOOP = 3
 """This many crashes of one program are a crash loop."""
-SITE_S = 25.0
-"""A node at a site is reported after this many seconds, so that a lost uplink is found first."""
+PATIENCE_S = 25.0
+"""A node at a site, or one that has just crashed, is reported after this many seconds. A lost uplink or a crash loop is
+then found first."""
 _GENERATED = re.compile(r"node-\d+-[0-9a-f]+")
 NODES: tuple[str, dict[str, str]] = ("nodes", {})
 
@@ -62,7 +63,7 @@ def causes_of_absence(history: HistoryIndex, agent: str) -> tuple[str, ...]:
     if entry is None:
         return ()
     keys = f"given_up/{entry.node}/{agent}", f"crash_loop/{_program(entry)}", f"vanished/{entry.node}"
-    return *keys, f"restart/{agent}/"
+    return *keys, f"restart/{agent}/", f"crash/{entry.node}/", f"crash/{_lasting_name(entry)}/"
 
 
 def _program(entry: HistoryEntry) -> str:
@@ -99,6 +100,7 @@ def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEnt
     for node, entry in vanished.items():
         if silence := fleet.vanished(node, entry.epoch):
             site, facts = detail_text(entry, "site"), {"Host": detail_text(entry, "host")}
+            crashed = any(("crash", name, "") in history.series for name in (node, _lasting_name(entry)))
             facts["Agents"] = ", ".join(started_agents(entry)[:10])
             yield Problem(
                 key=f"vanished/{node}",
@@ -107,7 +109,7 @@ def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEnt
                 count=silence.misses,
                 error="\n".join(f"{name}: {text}" for name, text in facts.items() if text),
                 view=NODES,
-                own_for_s=SITE_S if site not in ("", HUB) else 0.0,
+                own_for_s=PATIENCE_S if crashed or site not in ("", HUB) else 0.0,
                 causes=(f"uplink/{site}", f"expired/{node_of(node)}", f"crash_loop/{_program(entry)}"),
             )
 

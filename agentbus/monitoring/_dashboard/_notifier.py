@@ -31,8 +31,6 @@ Message = dict[str, Any]
 
 CHECK_S = 1.0
 TIMEOUT_S = 10.0
-SETTLE_S = 2.5
-"""A new problem is posted after this time, in which the next poll may find its cause."""
 OVER_S = 60.0
 """A problem that returns after this time is a new problem."""
 MAX_QUEUED = 1000
@@ -84,15 +82,13 @@ class WebhookNotifier:
             tasks.create_task(self._deliver(), name="dashboard: post new problems")
 
     async def _watch(self) -> None:
-        new: dict[str, float] = {}  # since when each problem has had no known cause
         while True:
             await self._facts.watch()
             problems, now_s, connected = self._problems(), time.time(), self._facts.node.transport.connected
-            new = {each.key: new.get(each.key, now_s) for each in problems if each.reported}
             for problem in problems if self._facts.polled else ():
                 if problem.key in self._seen_s:
                     self._seen_s[problem.key] = now_s
-                elif now_s - new.get(problem.key, now_s) >= SETTLE_S and len(self._queued) < MAX_QUEUED:
+                elif problem.reported and len(self._queued) < MAX_QUEUED:
                     self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
             for key, seen_s in list(self._seen_s.items()):
                 definition = DEFINITIONS.get(key.partition("/")[0])
