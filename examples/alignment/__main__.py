@@ -24,7 +24,7 @@ class Honest(Provider):
 
 
 class Cheat(Honest):
-    async def execute(self, program: bytes, chunk: bytes, fuel: int, memory: int, ctx: Context) -> Outcome:
+    async def execute(self, program: bytes, chunk: bytes, fuel: int, memory: int, ctx: Context, **_: bool) -> Outcome:
         return Outcome(b"0\n" * PER_CHUNK)
 
 

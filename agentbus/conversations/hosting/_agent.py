@@ -260,7 +260,7 @@ async def langchain_tools(*searches: str, node: Node | None = None) -> list[Base
 
     Args:
         searches: Search terms, as for `Context.tools`, or ``"agent:NAME"`` for the tools of one agent. If you pass no
-        search terms, all tools are returned.
+            search terms, all tools are returned.
         node: The node that searches. By default, a temporary node connects to the default broker.
 
     Raises:
