@@ -132,7 +132,7 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
         Refused: The owner does not allow this asker.
         BudgetExceeded: The asker would test more entries than the owner allows. The message says how many are left.
         ConfigurationError: An argument is invalid, two owners have this name, or the extra ``security`` is not
-        installed.
+            installed.
     """
     given = None if isinstance(entries, str | bytes) else listed(entries)
     if given is None:

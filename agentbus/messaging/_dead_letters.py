@@ -82,8 +82,7 @@ class DeadLetter:
         body: The event's stored body.
         headers: The event's stored headers.
         raised_at: The innermost line of the application in the traceback, such as ``billing.py:42 in Billing.invoice``.
-        Empty in letters of
-            older releases, and if no code raised the error.
+            Empty in letters of older releases, and if no code raised the error.
         traceback: The last 8,000 bytes of the error's traceback, without local variables. Empty in letters of older
             releases.
     """

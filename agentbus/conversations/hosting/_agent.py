@@ -214,8 +214,8 @@ class Hosted(Agent):
                     async for part in parts:
                         sent.append(part.text)
                         yield part
-                opened.answer = "".join(sent)
             finally:
+                opened.answer = "".join(sent)  # A client sends a cut-off answer back too.
                 await turn._close()
                 unused = set(images).difference(*(each.images for each in opened.said))
                 if unused and not await goes_on(ctx):
