@@ -94,7 +94,7 @@ DEFINITIONS = {
     ),
     "unreadable": ProblemDefinition(
         label="Monitoring",
-        condition="The dashboard cannot read some facts, for example for lack of a permission. Or its "
+        condition="The dashboard cannot read some data (for example, a permission is missing), its "
         "webhook fails, or its clock is wrong.",
         explanation="Some problems may not be reported.",
         remedy="Fix the cause that the error names.",
@@ -114,7 +114,7 @@ DEFINITIONS = {
     ),
     "server": ProblemDefinition(
         label="Server",
-        condition="A server of the cluster, or its replicas, do not answer.",
+        condition="A server of the cluster does not respond, or its replicas do not respond.",
         explanation="The cluster stops storing data when it has lost half of its servers.",
         remedy="Start the server. If it is running, read its log, and check its routes and its free disk space.",
         alert="AgentbusServerDown",
@@ -156,7 +156,7 @@ DEFINITIONS = {
         label="Expiry",
         condition="A certificate or an identity expires within 30 days, and nothing renews it or its renewal is late.",
         explanation="After that date, the broker and the nodes that use it cannot connect to each other.",
-        remedy="Renew it. agentbus doctor DIR lists the commands.",
+        remedy="Renew the certificate or identity. agentbus doctor DIR lists the commands.",
         alert="AgentbusExpiresSoon",
         source="Expiry dates",
         severe=False,
@@ -164,9 +164,9 @@ DEFINITIONS = {
     ),
     "expired": ProblemDefinition(
         label="Expired",
-        condition="Such a certificate or identity has expired.",
+        condition="A certificate or an identity has expired without being renewed.",
         explanation="The broker and the nodes that use it cannot connect to each other.",
-        remedy="Renew it. agentbus doctor DIR lists the commands.",
+        remedy="Renew the certificate or identity. agentbus doctor DIR lists the commands.",
         alert="AgentbusExpired",
         source="Expiry dates",
         dismissible=True,
@@ -253,8 +253,8 @@ DEFINITIONS = {
     ),
     "stalled": ProblemDefinition(
         label="Stalled",
-        condition="Events queue for a running subscriber that has finished none for a minute, and for three times its "
-        "mean time.",
+        condition="Events are waiting for a running subscriber that has not finished any event for a minute, and for "
+        "three times its mean handling time.",
         explanation="A handler probably hangs, for example in a call that has no timeout.",
         remedy="Find what the handler waits for, and restart its node. If this is normal, dismiss the problem.",
         alert="AgentbusSubscriberStalled",
@@ -282,13 +282,13 @@ DEFINITIONS = {
         label="Old checkpoint",
         condition="A running agent's checkpoint is 30 s overdue. An unchanged state needs no checkpoint.",
         explanation="A crash would lose or repeat the agent's work since its last checkpoint.",
-        remedy="Remove the cause of the error. Without an error, look for a handler that does not return.",
+        remedy="Fix the cause of the error. If there is no error, look for a handler that does not return.",
         alert="AgentbusCheckpointOld",
         source="Agents",
     ),
     "singleton": ProblemDefinition(
         label="Singleton",
-        condition="No node runs a singleton that has a standby, has waiting events, or ran within the last 24 hours.",
+        condition="A singleton is not running, but has a standby, has waiting events, or ran in the last 24 hours.",
         explanation="Requests to the agent fail, and its durable events wait.",
         remedy="Start a node with this agent. If one is running, its log shows why the agent cannot start.",
         alert="AgentbusSingletonNotRunning",
@@ -298,7 +298,7 @@ DEFINITIONS = {
     ),
     "crash_loop": ProblemDefinition(
         label="Crash loop",
-        condition="A program has ended three times without an orderly stop, with less than 5 minutes in between.",
+        condition="A program has exited three times without a clean shutdown, less than 5 minutes apart.",
         explanation="The process is killed or crashes soon after each start, so it does little or no work.",
         remedy="Read the log and the exit status of the process. SIGKILL often means that it ran out of memory.",
         alert="AgentbusCrashLoop",
@@ -321,7 +321,7 @@ DEFINITIONS = {
     "crash": ProblemDefinition(
         label="Crashed",
         remembered=True,
-        condition="Within the last 5 minutes, a node has started again without an orderly stop.",
+        condition="Within the last 5 minutes, a node has restarted without a clean shutdown.",
         explanation="The node runs again. Its live messages and unsaved state were lost.",
         remedy="Read the log and the exit status of the earlier process.",
         alert="AgentbusNodeCrashed",
@@ -331,7 +331,7 @@ DEFINITIONS = {
     ),
     "vanished": ProblemDefinition(
         label="Vanished",
-        condition="A node has started and has not stopped, but has not answered two polls in a row.",
+        condition="A node has missed two polls in a row, and has not reported a shutdown.",
         explanation="The process has died or hangs, its network is down, or its identity was revoked.",
         remedy="Check the process and its machine. If the node will not return, dismiss this problem.",
         alert="AgentbusNodeVanished",
@@ -343,7 +343,7 @@ DEFINITIONS = {
         label="Fault",
         condition="The other nodes agree that a node is faulty, for example slow.",
         explanation="The node's agents get less work, or none, until the fault is healed.",
-        remedy="Follow the steps of healing on the Nodes page, or with agentbus heal.",
+        remedy="Follow the healing progress on the Nodes page, or with agentbus heal.",
         alert="AgentbusNodeFaulty",
         source="Agents",
         unit="report",
@@ -359,7 +359,7 @@ DEFINITIONS = {
         dismissible=True,
         node_rules=(
             NodeRule(
-                "AgentbusAgentGivenUp", 'agentbus_agents{state="failed"} > 0', f"Supervision has given up {_AGENT}."
+                "AgentbusAgentGivenUp", 'agentbus_agents{state="failed"} > 0', f"Supervision gave up on {_AGENT}."
             ),
         ),
     ),
@@ -420,7 +420,7 @@ DEFINITIONS = {
     "dead": ProblemDefinition(
         label="Dead letters",
         condition="A behavior has dead letters.",
-        explanation="These durable events have failed in all their attempts, and wait for you.",
+        explanation="These durable events have failed in every attempt. They stay until you retry or drop them.",
         remedy="Fix the handler, and then retry or drop the letters, here or with agentbus dead.",
         alert="AgentbusDeadLetters",
         source="Dead letters",
@@ -448,7 +448,7 @@ DEFINITIONS = {
     ),
     "budget": ProblemDefinition(
         label="Budget",
-        condition="80% of a budget is spent. For a budget per session or per turn, one session or turn is enough.",
+        condition="80% of a budget is spent. For a per-session or per-turn budget, any session or turn counts.",
         explanation="Model calls are refused when the budget is spent.",
         remedy="Raise the limit, or look for unusual spending on the Conversations page.",
         alert="AgentbusBudgetNearlySpent",

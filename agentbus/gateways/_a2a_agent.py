@@ -258,4 +258,4 @@ def _converted(error: Exception, agent: str, *, started: bool) -> AgentBusError:
         or status in (429, 502, 503, 504)
     ):
         return NoResponders(f"{server} is not available: {cause}. Try again later, or check url=")
-    return HandlerFailed(f"{server} did not take the message: {cause}", error_type="A2AError")
+    return HandlerFailed(f"{server} did not accept the message: {cause}", error_type="A2AError")

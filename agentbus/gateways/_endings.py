@@ -25,7 +25,7 @@ MODEL_SERVER_ERRORS = {
     "AnswerBroken": "the answer of the agent's model broke off",
 }
 """Replacements for the texts that quote a model server's address and its response, which may name the account."""
-PARTLY_DONE = ". The agent may have done part of the work, so check that before you repeat it"
+PARTLY_DONE = ". The agent may have done part of the work, so check before you retry the request"
 MCP_ENDING = "agentbus/ending"
 
 

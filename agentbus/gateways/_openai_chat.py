@@ -122,7 +122,9 @@ class _ChatRequest(BaseModel):
             raise HTTPException(400, "an agent chooses the format of its answer. Remove `response_format`")
         text, images = question.read(strict=True)
         if len(images) > MOST or sum(len(image["data"]) for image in images) > MOST_BYTES:
-            raise HTTPException(413, f"a question may have {MOST} images, of {MOST_BYTES >> 20} MiB in all. Send fewer")
+            raise HTTPException(
+                413, f"a question is limited to {MOST} images and {MOST_BYTES >> 20} MiB of images. Send fewer images"
+            )
         # A single completion has a name too, because a handler may keep its own state under that name.
         ask = Ask(text=text, session=f"chat-{chat or secrets.token_hex(16)}", attachments=images)
         ask.history.SetInParent()

@@ -39,7 +39,7 @@ def configure(parser: ArgumentParser) -> None:
         "--read-only", action="store_true", help="only show information, without the controls that change anything"
     )
     parser.add_argument("--notify", metavar="URL", help="post each new problem to this webhook, as JSON")
-    parser.add_argument("--notify-resolved", action="store_true", help="with --notify: also post the end of a problem")
+    parser.add_argument("--notify-resolved", action="store_true", help="with --notify: also post when a problem ends")
     parser.add_argument(
         "--key", metavar="FILE", help="the file with the key that signs approvals; the file's mode must be 0600"
     )

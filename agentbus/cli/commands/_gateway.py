@@ -57,13 +57,13 @@ def configure(parser: ArgumentParser) -> None:
         "--chat-header",
         default="X-Chat-Id",
         metavar="NAME",
-        help="the HTTP header in which a chat program names a chat (default: X-Chat-Id)",
+        help="the HTTP header that holds a chat's name (default: X-Chat-Id)",
     )
     add(
         "--quota-mib",
         type=float,
         metavar="MIB",
-        help="the storage for each client's tasks, sessions and images (default: 64, or 192 without --clients)",
+        help="storage quota for each client's tasks, sessions and images (default: 64, or 192 without --clients)",
     )
     add(
         "--drain",

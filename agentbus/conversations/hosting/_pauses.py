@@ -76,7 +76,7 @@ async def decide(
     """
     if not turn._approval:
         raise ConfigurationError(
-            f"the agent has paused, because {calls[0][0]!r} needs a person's approval. Say who may sign with "
+            f"the agent has paused, because {calls[0][0]!r} needs a person's approval. Set the approval name with "
             'Hosted(..., approval="NAME"), and add an Approvals agent to the node'
         )
     if store is None:

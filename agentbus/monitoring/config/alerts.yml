@@ -74,7 +74,7 @@ groups:
         expr: "agentbus_agents{state=\"failed\"} > 0"
         labels: {"severity": "critical"}
         annotations:
-          summary: "Supervision has given up {{ $labels.agent_class }} on {{ $labels.instance }}."
+          summary: "Supervision gave up on {{ $labels.agent_class }} on {{ $labels.instance }}."
           description: "The agent handles no messages on this node."
           remedy: "Fix the error, and restart the node."
       - alert: AgentbusHandlersFail
@@ -105,7 +105,7 @@ groups:
         labels: {"severity": "warning"}
         annotations:
           summary: "{{ $labels.agent_class }}.{{ $labels.behavior }} has new dead letters."
-          description: "These durable events have failed in all their attempts, and wait for you."
+          description: "These durable events have failed in every attempt. They stay until you retry or drop them."
           remedy: "Fix the handler, and then retry or drop the letters, here or with agentbus dead."
       - alert: AgentbusToolFails
         expr: "rate(agentbus_tool_failures_total[5m]) / rate(agentbus_tool_calls_total[5m]) > 0.2"
@@ -173,14 +173,14 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "After that date, the broker and the nodes that use it cannot connect to each other."
-          remedy: "Renew it. agentbus doctor DIR lists the commands."
+          remedy: "Renew the certificate or identity. agentbus doctor DIR lists the commands."
       - alert: AgentbusExpired
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"expired\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The broker and the nodes that use it cannot connect to each other."
-          remedy: "Renew it. agentbus doctor DIR lists the commands."
+          remedy: "Renew the certificate or identity. agentbus doctor DIR lists the commands."
       - alert: AgentbusNoSubscriber
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"no_subscriber\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -236,7 +236,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "A crash would lose or repeat the agent's work since its last checkpoint."
-          remedy: "Remove the cause of the error. Without an error, look for a handler that does not return."
+          remedy: "Fix the cause of the error. If there is no error, look for a handler that does not return."
       - alert: AgentbusSingletonNotRunning
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"singleton\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -271,7 +271,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's agents get less work, or none, until the fault is healed."
-          remedy: "Follow the steps of healing on the Nodes page, or with agentbus heal."
+          remedy: "Follow the healing progress on the Nodes page, or with agentbus heal."
       - alert: AgentbusAgentGivenUp
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"given_up\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -305,7 +305,7 @@ groups:
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "These durable events have failed in all their attempts, and wait for you."
+          description: "These durable events have failed in every attempt. They stay until you retry or drop them."
           remedy: "Fix the handler, and then retry or drop the letters, here or with agentbus dead."
       - alert: AgentbusToolFails
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"tool_failure\"}[2m]))"
