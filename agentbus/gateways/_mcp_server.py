@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, NoReturn
 
 import mcp_types as types
@@ -252,10 +253,16 @@ class McpHandlers:
 def _conforms(data: object, schema: Mapping[str, Any]) -> bool:
     """The official client raises an error for a result that violates its schema, and drops the result's text."""
     try:
-        kind: Any = validator_for(schema, Draft202012Validator)
-        return kind(schema, registry=Registry[Any]()).is_valid(data)  # With this registry, no URL is fetched.
+        return _validator(json.dumps(schema)).is_valid(data)
     except Exception:  # Another agent has offered the schema, which may be invalid in any way.
         return False
+
+
+@lru_cache(maxsize=1024)
+def _validator(schema_json: str) -> Any:
+    schema = json.loads(schema_json)
+    kind: Any = validator_for(schema, Draft202012Validator)
+    return kind(schema, registry=Registry[Any]())  # With this registry, no URL is fetched.
 
 
 def _trace(request: McpRequest) -> str:
