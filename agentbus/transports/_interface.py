@@ -611,6 +611,9 @@ class Inspecting(Protocol):
         ...
 
 
+IMPOSSIBLE_SEQUENCE = 1 << 62
+"""A sequence number that no message has. A write that expects it stores nothing, so it can test a permission."""
+
 TOGETHER_S = 1.0
 """The maximum time in seconds until a message that was added to a batch has a result."""
 

@@ -13,6 +13,7 @@ from agentbus.errors import Conflict, StorageFailed
 from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.transport import StreamSpec
+from agentbus.transports._interface import IMPOSSIBLE_SEQUENCE
 from agentbus.transports.nats import NatsTransport
 from tests.nats_server import NatsServer, free_port
 from tests.waiting import until
@@ -139,6 +140,19 @@ async def test_modify_is_not_applied_twice_if_a_restart_forgets_its_id(broker):
     with pytest.raises(StorageFailed, match="may or may not have been stored"):
         await modifying
     assert (await other.get("a")).value == b"ab"
+
+
+async def test_a_permission_probe_is_a_certain_conflict_across_a_reconnect(broker):
+    link = await broker.link()
+    bucket = await Bucket.open(link, "seats")
+    (replies,) = (each for each in link._interests.table.values() if each.subject.endswith(".r.*"))
+    receive, connections, lost = replies.receiver, link.statistics().reconnects, asyncio.Event()
+    replies.receiver = lambda *reply: receive(*reply) if link.statistics().reconnects > connections else lost.set()
+    probe = asyncio.create_task(bucket.update("a", b"", IMPOSSIBLE_SEQUENCE))
+    await lost.wait()
+    await asyncio.to_thread(broker.server.restart, kill=False)
+    with pytest.raises(Conflict):
+        await probe
 
 
 async def test_a_lease_ends(broker):

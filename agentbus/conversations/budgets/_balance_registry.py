@@ -16,7 +16,7 @@ from ...messaging._serialization import Cause, sender_of
 from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...storage._store_access import get_confirmed
-from ...transports._interface import Transport
+from ...transports._interface import IMPOSSIBLE_SEQUENCE, Transport
 from ...transports._stream_specs import default
 from ._account_server import AccountServer
 from ._codec import decode_terms
@@ -32,8 +32,6 @@ CLOSE_S = 15.0
 TERMS_S = 10.0
 """Seconds for which the terms of other owners' budgets are cached."""
 MOST_TERMS = 1024
-NEVER = 1 << 62
-"""A revision that no key has."""
 
 
 async def open_bucket(transport: Transport, realm: str) -> Bucket:
@@ -131,7 +129,7 @@ class Tills:
         bucket = await self._opened()
         if owner not in self._may_write:
             try:
-                await bucket.update(terms_key(owner, "none"), b"", NEVER)
+                await bucket.update(terms_key(owner, "none"), b"", IMPOSSIBLE_SEQUENCE)
             except Conflict:  # a conflict proves that the write was permitted
                 pass
             except Unauthorized as error:

@@ -33,7 +33,7 @@ from ...storage import Bucket, Delete
 from ...storage._store_access import get_confirmed
 from ...storage.turns._journal_store import JournalStore
 from ...storage.turns._replaying_context import TurnContext
-from ...transports._interface import Transport
+from ...transports._interface import IMPOSSIBLE_SEQUENCE, Transport
 from ...transports._stream_specs import default
 from .._chat_types import Said
 from .._wire_messages import Ask
@@ -65,8 +65,6 @@ ONCE_S = 3600.0
 DELETE_S = 3.0
 """Seconds that a durable turn has to delete a temporary session."""
 LONGEST_S = 100 * 365 * 86400.0
-NEVER = 1 << 62
-"""A revision that no key has."""
 
 
 def session(
@@ -273,7 +271,7 @@ async def _opened(ctx: Context) -> Bucket:
     if ctx.me not in opened:
         bucket = await _bucket(ctx.transport, ctx.realm)
         try:
-            await bucket.update(f"{ctx.me}.{PLACE}", b"", NEVER)
+            await bucket.update(f"{ctx.me}.{PLACE}", b"", IMPOSSIBLE_SEQUENCE)
         except Conflict:  # a conflict proves that the write was permitted
             pass
         except Unauthorized as error:

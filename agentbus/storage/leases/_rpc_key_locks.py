@@ -23,6 +23,7 @@ from uuid import UUID
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...messaging._site_placement import hub_of
+from ...transports._interface import IMPOSSIBLE_SEQUENCE
 from ...transports._stream_specs import STORAGE_S, default
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
@@ -49,7 +50,6 @@ NO_UPLINK_S = 1.0
 """The same for a bucket behind an uplink. The error must come before the caller's deadline."""
 RELEASED_S = 2.0
 """Seconds for which the entry of a released lock stays in the bucket."""
-_NO_REVISION = 1 << 62
 _MAX_DIGITS = 1000  # a request must not make the node write out a number such as 1e999999999
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
@@ -89,7 +89,7 @@ class RealmLocks:
             hub = await hub_of(bus.transport, realm)
             self._bucket = await Bucket.open(bus.transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=hub)
             with suppress(Conflict):  # a conflict proves the permission, and writes nothing
-                await self._bucket.update(f"{self._agent}.locks.probe", b"", _NO_REVISION)
+                await self._bucket.update(f"{self._agent}.locks.probe", b"", IMPOSSIBLE_SEQUENCE)
         except Unauthorized as error:
             remedy = (
                 f"Let agents write the keys below their own names with `agentbus realm change DIR --bucket {BUCKET}`"

@@ -17,6 +17,7 @@ from ...agents._agent import Agent
 from ...agents._handler_context import Context, bus_of
 from ...errors import Closed, ConfigurationError, Conflict, NotConnected, StorageFailed, Unauthorized
 from ...messaging._site_placement import site_of
+from ...transports._interface import IMPOSSIBLE_SEQUENCE
 from ...transports._stream_specs import STORAGE_S
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
@@ -31,7 +32,6 @@ POLL_S = 0.25
 """Seconds between two checks whether the lease has expired."""
 QUICK_POLL_S = 0.01
 """Seconds between two checks while a start or a handler waits for the lease."""
-_NO_REVISION = 1 << 62
 
 
 class SingletonLease:
@@ -100,7 +100,7 @@ class SingletonLease:
         try:
             bucket = await open_election_bucket(self._ctx)
             with suppress(Conflict):  # A conflict proves the permission, and writes nothing.
-                await bucket.update(f"{name}.lease", b"", _NO_REVISION)
+                await bucket.update(f"{name}.lease", b"", IMPOSSIBLE_SEQUENCE)
             if self._has_checkpoints and (site := site_of(self._bus.transport)):
                 await _check_site(bucket, name, site)
         except Unauthorized as error:

@@ -27,7 +27,7 @@ from dataclasses import replace
 from typing import Any
 
 from ...errors import Conflict, NotConnected, StorageFailed
-from .._interface import TOGETHER_S, Headers, Stored, Write
+from .._interface import IMPOSSIBLE_SEQUENCE, TOGETHER_S, Headers, Stored, Write
 from .._stream_specs import MESSAGE_ID, stamped, stamped_batch
 from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream
@@ -225,7 +225,8 @@ class StreamPublisher:
             outcome = await confirmed(self._stream, outcome.stream, attempt, deadline)
         if isinstance(outcome, ApiError):
             # A restarted server has forgotten the ids of overwritten messages, unless other replicas remember them.
-            if len(connections) > 1 and await self._stream.replicas(outcome.stream, deadline) == 1:
+            uncertain = len(connections) > 1 and IMPOSSIBLE_SEQUENCE not in expectations.values()
+            if uncertain and await self._stream.replicas(outcome.stream, deadline) == 1:
                 raise StorageFailed(
                     f"a write to {message[0]!r} may or may not have been stored. The connection was lost during the "
                     "write, and another write has followed. Read the value again before you retry."
