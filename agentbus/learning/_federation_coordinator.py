@@ -30,7 +30,8 @@ from ._server_optimizers import ServerRule, optimize
 from ._training_state import GlobalModel, Stage, TrainingState
 from ._update_collection import PlainCollector, RoundResult, SecureCollector, UpdateCollector
 from ._update_compression import Compression
-from ._weight_layout import ModelLayout, check_finite, digest
+from ._weight_changes import WeightChanges
+from ._weight_layout import ModelLayout, check_finite
 from ._weight_serialization import Array, Weights, arrays
 from .privacy._gaussian_noise import Noise
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
@@ -161,17 +162,16 @@ class Federation:
         self._unevaluated: set[str] = set()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
-        self._handed_out: bytes | None = None  # the hash of the weights when the program got access to them
+        self._changes = WeightChanges(lambda text: node.log.warning(text, federation=self.name))
 
     @property
     def weights(self) -> list[Array]:
         """The current weights: the result of the last round, or the initial weights.
 
-        If you change these arrays in place between two rounds, all learners train from the changed weights.
+        If you change an array between two rounds, or replace it with an array of the same shape, all learners train
+        from the changed weights.
         """
-        if self._handed_out is None:
-            self._handed_out = digest(self._training.model.weights)
-        return self._training.model.layout.label(self._training.model.weights)
+        return self._changes.hand_out(self._training.model)
 
     def epsilon(self, rounds: int, delta: float = 1e-5) -> float:
         """Return the privacy loss of one learner under ``privacy=noise(...)``: see `agentbus.learning.epsilon`.
@@ -292,10 +292,7 @@ class Federation:
 
     def _take_changes(self) -> None:
         """Replace the model by a new object, with a new hash of its frozen arrays, if the program has changed it."""
-        model = self._training.model
-        if self._handed_out is not None and (now := digest(model.weights)) != self._handed_out:
-            identity = replace(model.identity, frozen_hash=model.layout.frozen_hash(model.weights))
-            self._training.model, self._handed_out = replace(model, identity=identity), now
+        self._training.model = self._changes.apply(self._training.model)
 
     def _new_id(self) -> int:
         """Return a random number above 0 that a simulation can repeat."""
@@ -368,7 +365,6 @@ class Federation:
             release = settings.policy.release(settings.sample, len(learners.there))
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
         training.advance(stage, self._stepped(training.model, found), ended=False)
-        self._handed_out = None  # the round has made new arrays
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
         for report in self._reports.hear(found.outcomes, learners.told, found.details):

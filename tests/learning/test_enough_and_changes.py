@@ -51,7 +51,8 @@ def test_with_noise_enough_only_starts_a_round():
 
 @pytest.mark.parametrize("kind", [Adds, Judges])
 @pytest.mark.parametrize("model", ["small", "large", "frozen"])
-def test_a_change_to_the_weights_reaches_all_learners(kind, model):
+@pytest.mark.parametrize("in_place", [True, False])
+def test_a_change_to_the_weights_reaches_all_learners(kind, model, in_place):
     class Site(kind):
         def fit(self, weights, plan):
             self.seen.append([float(each[0]) for each in weights])
@@ -65,10 +66,23 @@ def test_a_change_to_the_weights_reaches_all_learners(kind, model):
         federation = Federation(node, start, name="toys")
         for _ in range(2):
             async for done in federation.rounds(3):
-                if done.number != 2:
+                if done.number != 2 and not in_place:
+                    federation.weights[0] = np.zeros(len(start[0]), int)
+                    federation.weights[1] = federation.weights[1] + 10
+                elif done.number != 2:
                     federation.weights[0][0] = 0
                     federation.weights[1][0] += 10
 
     sites = {"a": Site(1), "b": Site(1)}
     simulate(sites, work)
     assert sites["a"].seen == sites["b"].seen == [[0, 0], [0, 10], [1, 10], [0, 20], [0, 30], [1, 30]]
+
+
+def test_a_list_of_weights_that_no_longer_fits_is_ignored_with_a_warning():
+    async def work(sim, node):
+        federation = Federation(node, [np.zeros(1)], name="toys")
+        async for _ in federation.rounds(2):
+            federation.weights[0] = np.zeros(5)
+        return federation.weights[0].tolist(), sum("no longer fits" in entry["event"] for entry in sim.logs)
+
+    assert simulate({"a": Judges(1)}, work) == ([2], 2)
