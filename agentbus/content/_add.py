@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import io
 import os
 import threading
@@ -47,11 +48,30 @@ def check_source(source: object) -> None:
         )
     if isinstance(source, io.TextIOBase):
         raise ConfigurationError('put cannot add a stream of text. Open the file with the mode "rb", or pass its Path')
+    if not isinstance(source, AsyncIterable) and inspect.iscoroutinefunction(getattr(source, "read", None)):
+        raise ConfigurationError(
+            f"put cannot add a {type(source).__name__}, because its read method is asynchronous. Pass the bytes that "
+            "it returns, or an asynchronous iterator of bytes"
+        )
     if not isinstance(source, Path | Buffer | AsyncIterable) and not callable(getattr(source, "read", None)):
         raise ConfigurationError(
             f"put cannot add an object of the type {type(source).__name__}. Convert it to bytes, or pass a Path, a "
             "binary file or an asynchronous iterator of bytes"
         )
+    if isinstance(source, memoryview) and not source.c_contiguous:
+        raise ConfigurationError("put cannot add a memoryview that is not contiguous. Convert it with .tobytes()")
+
+
+def _checked_chunk(chunk: Buffer) -> Buffer:
+    """Raise `ConfigurationError` unless a stream has produced bytes."""
+    try:
+        memoryview(chunk).release()
+    except TypeError:
+        raise ConfigurationError(
+            f"put cannot add a stream that produces objects of the type {type(chunk).__name__}. Open the file with the "
+            'mode "rb", or convert each chunk to bytes'
+        ) from None
+    return chunk
 
 
 class Addition:
@@ -283,7 +303,7 @@ def _read(
             read(min(PART, total - at))
         return builder.finish()
     while data := source.read(PART):
-        builder.add(data)
+        builder.add(_checked_chunk(data))
         read(len(data))
     return builder.finish()
 
@@ -291,7 +311,7 @@ def _read(
 async def _read_stream(source: AsyncIterable[bytes], builder: FileBuilder | SealedBuilder, progress: Progress) -> None:
     waiting = bytearray()
     async for data in source:
-        waiting += data
+        waiting += _checked_chunk(data)
         if len(waiting) >= PART:
             part, waiting = waiting, bytearray()
             await asyncio.to_thread(builder.add, part)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import io
 import os
 from pathlib import Path
@@ -76,9 +77,24 @@ def test_a_link_into_the_store_is_never_followed(tmp_path: Path) -> None:
 
 
 async def test_put_names_an_unsupported_object(tmp_path: Path) -> None:
+    class Upload:
+        async def read(self, size):
+            return b""
+
+    async def words():
+        yield "a"
+
     async with Node("memory://", content=tmp_path) as node:
-        for source, cause in [({"a": 1}, "type dict"), (None, "type NoneType"), (io.StringIO("a"), 'mode "rb"')]:
-            for only_hash in (False, True):
+        for only_hash in (False, True):
+            for source, cause in [
+                ({"a": 1}, "type dict"),
+                (None, "type NoneType"),
+                (io.StringIO("a"), 'mode "rb"'),
+                (codecs.getreader("utf-8")(io.BytesIO(b"a")), "type str"),
+                (words(), "type str"),
+                (Upload(), "read method is asynchronous"),
+                (memoryview(b"abcd")[::2], "not contiguous"),
+            ]:
                 with pytest.raises(ConfigurationError, match=cause):
                     await node.content.put(source, only_hash=only_hash)
 
