@@ -18,7 +18,7 @@ from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationErro
 from ._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers, read_columns, write_columns
 from ._noise import margin_factor, scales
 from ._questions import Count, Histogram, Mean, Sum, TableQuery, WrittenQuestion, written
-from ._terms import Column, NumericColumn, millionths
+from ._terms import Column, NumericColumn, epsilon_text, millionths
 
 T = TypeVar("T")
 LISTEN_S = 0.25
@@ -90,7 +90,8 @@ async def ask(
     asked, cost = written(question), millionths(epsilon)
     failures: dict[str, AgentBusError] = {}
     began_s = asyncio.get_running_loop().time()
-    query, columns, owners = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
+    query, columns, left = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
+    owners = list(left)
     await check_unique(node, owners, began_s)
     request = AskStatistic(
         **asked._asdict(), millionths=cost, columns=write_columns(columns), rows_per_person=query.rows_per_person
@@ -119,6 +120,8 @@ async def margin_of(
 ) -> float:
     """Return the `Statistic.margin` that `ask` would have with the same arguments, without spending any budget.
 
+    A warning is logged for each owner that has less than `epsilon` left.
+
     Args:
         node: As for `ask`.
         question: As for `ask`.
@@ -132,6 +135,16 @@ async def margin_of(
         ConfigurationError: As for `ask`, or `rows` is missing for a mean.
         AgentBusError: An owner has not sent its terms.
     """
+    margin, warnings = await dry_run(node, question, epsilon, to, rows, timeout_s)
+    for warning in warnings:
+        node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
+    return margin
+
+
+async def dry_run(
+    node: Speaker, question: object, epsilon: float, to: object, rows: int | None, timeout_s: float
+) -> tuple[float, list[str]]:
+    """Return the result of `margin_of`, and its warnings."""
     asked, cost = written(question), millionths(epsilon)
     if asked.kind == Mean.kind and (rows is None or count("rows", rows) < 1):
         raise ConfigurationError(
@@ -139,26 +152,33 @@ async def margin_of(
             "--rows 5000 (rows=5000)"
         )
     failures: dict[str, AgentBusError] = {}
-    query, _, owners = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
+    query, _, left = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
     if failures:
         raise next(iter(failures.values()))
-    answers = [[0] * sum(length for length, _ in query.sizes) for _ in owners]
+    warnings = [  # Too little budget is not an error, because the owner may have a stored answer.
+        f"{owner} has an epsilon of {epsilon_text(amount)} left, and will refuse this question unless it is a repeat. "
+        "Use a smaller epsilon"
+        for owner, amount in left.items()
+        if amount < cost
+    ]
+    answers = [[0] * sum(length for length, _ in query.sizes) for _ in left]
     if query.kind == Mean.kind and rows and isinstance(query.column, NumericColumn):
         answers[0] = [rows * (query.column.high - query.column.low), rows]
-    return combined(query, cost, answers)[1]
+    return combined(query, cost, answers)[1], warnings
 
 
 async def _agreed_query(
     node: Speaker, asked: WrittenQuestion, owners: list[str], timeout_s: float, failures: dict[str, AgentBusError]
-) -> tuple[TableQuery, list[Column], list[str]]:
-    """Compare the owners' terms. Return the query, the columns that it uses, and the owners that have replied."""
+) -> tuple[TableQuery, list[Column], dict[str, int]]:
+    """Compare the owners' terms. Return the query, its columns, and the budget left at each owner that replied."""
     bounds: dict[str, int] = {}
+    left: dict[str, int] = {}
 
     async def terms_of(owner: str) -> dict[str, Column]:
         offer = await node.request(DescribeData(), DataOffer, to=owner, timeout_s=timeout_s)
         if offer.kind != "table":
             raise Refused(f"{owner} has a {offer.kind}, not a table. agentbus data ls shows the owners")
-        bounds[owner] = offer.rows_per_person or 1
+        bounds[owner], left[owner] = offer.rows_per_person or 1, offer.left
         return read_columns(offer.columns)
 
     terms = await _from_each(owners, terms_of, failures)
@@ -172,7 +192,7 @@ async def _agreed_query(
         )
     first, columns = next(iter(terms.items()))
     query = TableQuery(asked, columns, bounds[first])
-    return query, [columns[name] for name in asked.column_names()], list(terms)
+    return query, [columns[name] for name in asked.column_names()], {owner: left[owner] for owner in terms}
 
 
 async def check_unique(node: Speaker, owners: Sequence[str], began_s: float) -> None:

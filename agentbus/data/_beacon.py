@@ -14,7 +14,7 @@ from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ConfigurationError, Refused, said
 from ._ask import _owner_names  # pyright: ignore[reportPrivateUsage]
-from ._assemblies import assemblies_of, assembly_key, chromosome_key
+from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome_length
 from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
 from ._genome_owner import needs_check
 from ._vcf import Allele
@@ -27,8 +27,8 @@ class Beacon(Agent):
     """Serves GA4GH Beacon v2 for several `GenomeOwner` agents. It needs the ``web`` package extra.
 
     A question goes to the owners that have the requested assembly. The answer is yes if at least one of them answers
-    yes, and no if all of them answer no. In any other case, the client
-    gets an error. Each owner must list this agent's name in its `askers`. The name is ``beacon`` by default.
+    yes, and no if all of them answer no. In any other case, the client gets an error. Each owner must list this
+    agent's name in its `askers`. The name is ``beacon`` by default.
 
     Args:
         to: The names of the owners.
@@ -90,6 +90,12 @@ class Beacon(Agent):
             question.chromosome = chromosome_key(question.chromosome, question.assembly or wanted[0])
         except ValueError as error:
             raise Refused(f"{error}. Correct referenceName or assemblyId") from None
+        length = max(chromosome_length(question.chromosome, each) or inf for each in wanted)
+        if question.start >= length:
+            raise Refused(
+                f"start={question.start} is beyond the end of chromosome {question.chromosome}, which has {length:,} "
+                "bases. Correct start or assemblyId"
+            )
         answers: list[AlleleAnswer] = []
         failures: dict[str, str] = {}
 

@@ -20,7 +20,7 @@ from .._file_operations import replace_file
 from ._assemblies import assembly_key, known_chromosomes
 from ._vcf import Allele, VcfContent, read_vcf
 
-_FORMAT = 1
+_FORMAT = 2
 """Raise this number when the same file gives another `VcfContent`."""
 _END_BYTES = 1 << 20
 
@@ -32,7 +32,9 @@ class Cohort:
         alleles: The normalized alleles in sorted order.
         chromosomes: The names for which the answer may be no.
         cached: The number of files that did not have to be read.
-        warnings: The problems with the cache.
+        samples: The number of different samples.
+        without_lines: The chromosomes of the assembly's table that occur in no line.
+        warnings: The signs that a file is misread, and the problems with the cache.
 
     Raises:
         BadInput: A file cannot be read, or is not a VCF file with genotypes.
@@ -41,14 +43,23 @@ class Cohort:
     def __init__(self, files: Sequence[Path], least: int, assembly: str, cache: Path) -> None:
         self.cached = 0
         self.warnings: list[str] = []
-        self.chromosomes = set(known_chromosomes(assembly))
-        has_table = bool(self.chromosomes)
+        known = known_chromosomes(assembly)
+        self.chromosomes, without_lines, samples, foreign = set(known), set(known), set[str](), False
         common: set[Allele] = set()
         rare: dict[Allele, tuple[str, ...]] = {}
         for file in files:
             content = self._read(file, least, assembly, cache)
             # The name of a small contig could reveal a rare allele, so the lines count only if nothing else has names.
-            self.chromosomes.update(content.contigs if content.contigs or has_table else content.chromosomes)
+            self.chromosomes.update(content.contigs if content.contigs or known else content.chromosomes)
+            self.warnings += [f"{file}: {warning}" for warning in content.warnings]
+            if known and content.chromosomes and known.isdisjoint(content.chromosomes):
+                foreign = True
+                self.warnings.append(
+                    f"{file} has no line on a chromosome of {assembly}, so a question about a chromosome without lines "
+                    "gets an error. If the file uses other names, rename them with `bcftools annotate --rename-chrs`"
+                )
+            without_lines -= content.chromosomes
+            samples.update(content.samples)
             common.update(content.common)
             for allele, indexes in content.rare.items():
                 carriers = {*rare.pop(allele, ()), *(content.samples[index] for index in indexes)}
@@ -58,6 +69,10 @@ class Cohort:
                     rare[allele] = tuple(carriers)
         self.alleles = sorted(common)
         self.chromosomes.update(allele.chromosome for allele in common)
+        if foreign:  # The lines of these chromosomes may be in that file, under names that the table lacks.
+            self.chromosomes -= without_lines
+        self.samples = len(samples)
+        self.without_lines = sorted(without_lines, key=lambda name: (not name.isdecimal(), len(name), name))
 
     def _read(self, file: Path, least: int, assembly: str, cache: Path) -> VcfContent:
         if (state := _state(file)) is None:
@@ -129,14 +144,22 @@ def _load(path: Path, state: list[int | str]) -> VcfContent | None:
     """Return None if the cache is missing, out of date or damaged. The checksum of gzip reveals damage."""
     with suppress(OSError, EOFError, zlib.error, ValueError, TypeError), gzip.open(path) as stream:
         if json.loads(stream.readline()) == state:
-            samples, contigs, chromosomes, common, rare = json.loads(stream.read())
+            samples, contigs, chromosomes, common, rare, warnings = json.loads(stream.read())
             carriers = {Allele(*allele): tuple(indexes) for allele, indexes in rare}
-            return VcfContent(samples, set(contigs), set(chromosomes), {Allele(*each) for each in common}, carriers)
+            alleles = {Allele(*each) for each in common}
+            return VcfContent(samples, set(contigs), set(chromosomes), alleles, carriers, warnings)
     return None
 
 
 def _store(path: Path, state: list[int | str], content: VcfContent) -> None:
-    parts = [content.samples, content.contigs, content.chromosomes, content.common, content.rare.items()]
+    parts = [
+        content.samples,
+        content.contigs,
+        content.chromosomes,
+        content.common,
+        content.rare.items(),
+        content.warnings,
+    ]
     text = f"{json.dumps(state)}\n{json.dumps([list(part) for part in parts])}"
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     replace_file(path, gzip.compress(text.encode(), 1), sync=False)

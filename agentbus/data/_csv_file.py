@@ -7,6 +7,7 @@ that names the setting which replaces the guess. Errors may quote cells. Warning
 from __future__ import annotations
 
 import codecs
+import csv
 import io
 import os
 from collections.abc import Generator, Iterator, Sequence
@@ -23,6 +24,8 @@ from ..tables._table_reader import LOOKED_AT, MAX_LINE
 
 FORMAT_SETTINGS = ("encoding", "header", "missing", "one_row_per_line")
 EXAMPLES = 3
+MARKERS = NOTHING | {"\\n", "<na>", "(null)", "[null]", "<null>"}
+"""The folded cells that are missing by default. Databases export ``\\N``, and pandas prints ``<NA>``."""
 _GUESS = "cp1252"
 _WINDOWS = {byte: bytes([byte]).decode(_GUESS, "ignore") or chr(byte) for byte in range(0x80, 0xA0)}
 """Turns Latin-1 into Windows-1252. The five bytes that Windows-1252 lacks stay, so that a guess never fails."""
@@ -66,8 +69,11 @@ class CsvFormat:
 
     @cached_property
     def markers(self) -> frozenset[str]:
-        """The folded cells that stand for a missing value."""
-        return NOTHING if self.missing is None else frozenset(("", *self.missing))
+        """The folded cells that stand for a missing entry or person. See `Terms`."""
+        if self.missing is None:
+            return MARKERS
+        listed_only = not self.missing or "" in self.missing
+        return frozenset(("", *self.missing)) if listed_only else MARKERS.union(self.missing)
 
 
 def _codec_name(encoding: Any) -> str:
@@ -167,7 +173,18 @@ class CsvFile:
         found: list[str] = []
         if self._guessed:
             found.append(f"the file is not in UTF-8, and the encoding Windows-1252 is a guess. {_SET_ENCODING}")
-        if "table" in vars(self) and self._settings.header is None and (other := self._other_header()):
+        if "table" not in vars(self):
+            if "missing" in (self._wanted or ())[1:]:
+                found.append("`missing` is read as a column. If it is the setting, move it above the line [columns]")
+            return found
+        headings = [folded(cell) for cell in self.table.header]
+        for column in dict.fromkeys(self._wanted or ()):
+            if headings.count(folded(column)) > 1 == self.table.header.count(column):
+                found.append(
+                    f"several headings differ from {column!r} only in letter case or spaces, and column "
+                    f"{self.table.header.index(column) + 1} is read. Rename the other columns"
+                )
+        if self._settings.header is None and (other := self._other_header()):
             header = self.table.skipped + 1
             found.append(f"line {header} is read as the header, but line {other} could be the header. {_SET_HEADER}")
         return found
@@ -220,7 +237,11 @@ def _encoding(file: BinaryIO, name: str, given: str | None) -> str:
 @contextmanager
 def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings: CsvFormat) -> Generator[CsvFile]:
     """Open a file that has the `wanted` columns. Raises `BadInput`, and adds the guesses to each such error."""
+    # The csv module limits all cells of the process. A cell that cannot leave its line needs only the limit of a line.
+    limit = csv.field_size_limit()
     try:
+        if settings.one_row_per_line:
+            csv.field_size_limit(max(limit, MAX_LINE))
         with open(path, "rb") as file:
             source = CsvFile(file, os.fspath(path), wanted, settings)
             try:
@@ -229,6 +250,8 @@ def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings:
                 raise BadInput(". Note that ".join([str(error), *source.doubts()])) from None
     except OSError as error:
         raise BadInput(f"cannot read {path}: {error.strerror or error}") from None
+    finally:
+        csv.field_size_limit(limit)
 
 
 def _check_quotes(row: Row, table: Table) -> None:

@@ -68,11 +68,24 @@ class GenomeOwner(Agent):
 
     @on_start
     async def warn(self, ctx: Context) -> None:
-        """Log a warning if the owner can never say yes, or cannot verify who asks."""
-        ctx.log.info("the cohort was read", files_from_cache=self._cohort.cached)
-        for warning in self._cohort.warnings:
+        """Log how the files were read, and warn if the owner can never say yes or cannot verify who asks."""
+        cohort = self._cohort
+        ctx.log.info(
+            "the cohort was read", samples=cohort.samples, alleles=len(cohort.alleles), files_from_cache=cohort.cached
+        )
+        for warning in cohort.warnings:
             ctx.log.warning(warning)
-        if not self._cohort.alleles:
+        if empty := [name for name in cohort.without_lines if name in cohort.chromosomes]:
+            ctx.log.warning(
+                f"no file has a line on the chromosomes {', '.join(empty)}, so every answer about them is no. Check "
+                "that no file is missing"
+            )
+        if not known_chromosomes(self._assembly):
+            ctx.log.warning(
+                f"the assembly {self._assembly!r} is not GRCh37 or GRCh38, so it is not checked against the files, and "
+                "only the files' own chromosome names are known"
+            )
+        if not cohort.alleles:
             ctx.log.warning("no allele has enough carriers, so every answer is no")
         warn_of_unverified_askers(ctx)
 

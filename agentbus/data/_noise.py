@@ -13,6 +13,7 @@ from math import exp, lgamma, log
 from typing import Any
 
 from ..errors import ConfigurationError
+from ._questions import TableQuery
 from ._terms import MILLION
 
 _LARGEST = 1 << 62
@@ -23,7 +24,7 @@ _OUTSIDE = 0.05
 def opendp() -> Any:
     """Import OpenDP. Raises `ConfigurationError` if the extra is missing."""
     try:  # `opendp.prelude` would import scikit-learn and SciPy too, which takes seconds.
-        for module in ("domains", "metrics", "measurements", "mod"):
+        for module in ("domains", "metrics", "measurements", "transformations", "mod"):
             import_module(f"opendp.{module}")
     except ModuleNotFoundError:
         raise ConfigurationError("opendp is not installed. Run pip install 'agentbus-network[data]'") from None
@@ -38,14 +39,25 @@ def scales(sizes: Sequence[tuple[int, int]], millionths: int) -> list[float]:
     return [sensitivity * len(sizes) * MILLION / millionths * (1 + 1e-9) for _, sensitivity in sizes]
 
 
-def with_noise(vectors: Sequence[Sequence[int]], sizes: Sequence[tuple[int, int]], millionths: int) -> list[int]:
-    """Add noise to the exact vectors, and join them. See `TableQuery.sizes`."""
+def _sensitivity(per_row: int, rows: int) -> int:
+    """Return OpenDP's bound on how much `rows` rows can change a sum, if one row adds at most `per_row`."""
     dp = opendp()
+    domain = dp.domains.vector_domain(dp.domains.atom_domain(bounds=(-per_row, per_row), T="i64"))
+    return dp.transformations.make_sum(domain, dp.metrics.symmetric_distance()).map(rows)
+
+
+def with_noise(vectors: Sequence[Sequence[int]], query: TableQuery, millionths: int) -> list[int]:
+    """Add noise to the exact vectors, and join them.
+
+    An asker computes `scales` without OpenDP. The owner releases nothing unless OpenDP's stability and privacy maps
+    confirm that this scale keeps a whole person within the epsilon.
+    """
+    dp, sizes = opendp(), query.sizes
     space = dp.domains.vector_domain(dp.domains.atom_domain(T="i64")), dp.metrics.l1_distance(T="i64")
     numbers: list[int] = []
-    for vector, (_, sensitivity), scale in zip(vectors, sizes, scales(sizes, millionths), strict=True):
+    for vector, per_row, scale in zip(vectors, query.per_row, scales(sizes, millionths), strict=True):
         measurement = dp.measurements.make_laplace(*space, scale=scale)
-        if measurement.map(sensitivity) > millionths / MILLION / len(sizes):
+        if measurement.map(_sensitivity(per_row, query.rows_per_person)) > millionths / MILLION / len(sizes):
             raise RuntimeError("OpenDP reports a larger epsilon than the question has paid for")
         # An overflow would be an error that depends on the rows.
         numbers += measurement([max(-_LARGEST, min(_LARGEST, number)) for number in vector])

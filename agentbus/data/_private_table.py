@@ -19,8 +19,8 @@ from itertools import islice
 from math import floor
 from typing import NamedTuple
 
-from ..tables import NOTHING, SHOWN, BadInput, Row, cleaned
-from ._csv_file import EXAMPLES, CellCounts, CsvFormat, Summary, folded, opened
+from ..tables import SHOWN, BadInput, Row, cleaned
+from ._csv_file import EXAMPLES, MARKERS, CellCounts, CsvFormat, Summary, folded, opened
 from ._questions import NUMBER, Cells
 from ._terms import CategoryColumn, Column, NumericColumn, Terms
 
@@ -38,9 +38,11 @@ _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
 _SUSPICIOUS = {
     "are whole numbers with decimals, such as 1.0": _WITH_ZERO,
     "look like numbers with thousands separators": re.compile(r"[1-9]\d{0,2}([.,'])\d{3}(?:\1\d{3})*"),
+    "start with ' or =, as a spreadsheet marks text": re.compile("'[^']+|=\".*\""),
     "are errors of a spreadsheet": re.compile(r"#[a-z/0]+[!?]|#{3,}", re.IGNORECASE),
     "have control characters": re.compile(r"[^\x00-\x08\x0e-\x1b]*[\x00-\x08\x0e-\x1b].*", re.DOTALL),
 }
+_KEEP_WORDS = "If such a word is real, add an empty string to `missing`, so that only the listed words are missing"
 _SET_DECIMAL = 'Add decimal = "." or decimal = "," to the terms'
 
 
@@ -126,16 +128,16 @@ def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) ->
                 )
             if _is_missing(entry, settings.markers):
                 counts.missing += 1
-                marked += bool(entry)
+                marked += bool(entry) and folded(entry) not in (settings.missing or ())
             elif folded(entry) != heading:  # joined files repeat their header
                 entries.append(entry)
         _check_entries(entries, f"{path}: ", column)
     keys = dict.fromkeys(map(comparable, entries))
     summary.people, summary.columns, summary.examples = len(keys), {column: counts}, list(islice(keys, EXAMPLES))
-    if marked and settings.missing is None:
+    if marked:
         summary.warnings.append(
-            f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. Set "
-            "`missing` to the words that stand for a missing entry"
+            f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. List "
+            f"these words in `missing` to confirm this. {_KEEP_WORDS}"
         )
     summary.warnings += entry_warnings(keys) if keys else ["the list has no entries"]
     return entries, summary
@@ -189,8 +191,7 @@ class _People:
         self._column, self._heading = column, comparable(column)
         self._most = terms.rows_per_person
         self._markers = terms.csv_format.markers
-        # With one row for each person, a single NA may well be somebody's initials, and a second NA is refused.
-        self._tolerant = terms.csv_format.missing is None and self._most == 1
+        self._listed = terms.csv_format.missing or ()
         self.lines: dict[str, list[int]] = {}
         self.warnings: list[str] = []
 
@@ -202,8 +203,9 @@ class _People:
         if not person:
             raise ValueError(f"{self._column} is empty. Name the person, or delete the row")
         if _is_missing(cell, self._markers):
-            remedy = "Name the person, delete the row, or set `missing` to a list without this word"
-            if not self._tolerant:
+            remedy = f"Name the person, or delete the row. {_KEEP_WORDS}"
+            # With one row for each person, a single NA may well be somebody's initials, and a second NA is refused.
+            if self._most > 1 or folded(cell) in self._listed:
                 raise ValueError(f"{found}, which stands for a missing value. {remedy}")
             self.warnings.append(f"the person in line {line} is a word that stands for a missing value. {remedy}")
         if person == self._heading:
@@ -211,6 +213,11 @@ class _People:
         if person.rstrip(":") in _SUMMARIES:
             raise ValueError(f"{found}, which looks like a summary of other rows. Delete this row")
         lines = self.lines.setdefault(person, [])
+        if lines and _ROUNDED.fullmatch(person):
+            raise ValueError(
+                f"{found}, as in line {lines[0]}. A spreadsheet has rounded this number, so different people look "
+                "alike. Export the column again as text"
+            )
         if len(lines) == self._most:
             raise ValueError(
                 f"{self._column} {cell[:SHOWN]!r} is also in line {lines[0]}, and has more rows than the "
@@ -255,8 +262,8 @@ def _reader(column: Column, terms: Terms) -> Callable[[str], Cell]:
     given = frozenset(terms.csv_format.missing or ())
     if isinstance(column, NumericColumn):
         numbers = frozenset(Decimal(each) for each in given if NUMBER.fullmatch(each))  # -99 is also -99.0
-        return lru_cache(1 << 14)(partial(_numeric_cell, column, terms.decimal, NOTHING | given, numbers))
-    return lru_cache(1 << 14)(partial(_category_cell, _categories(column), terms.decimal, NOTHING | given))
+        return lru_cache(1 << 14)(partial(_numeric_cell, column, terms.decimal, MARKERS | given, numbers))
+    return lru_cache(1 << 14)(partial(_category_cell, _categories(column), terms.decimal, MARKERS | given))
 
 
 def _categories(column: CategoryColumn) -> dict[str, Cell]:

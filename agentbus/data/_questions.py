@@ -169,13 +169,17 @@ class TableQuery:
         return " ".join(words)
 
     @property
+    def per_row(self) -> list[int]:
+        """For each vector of `measure`, the most that one row can change it."""
+        if self._starts or not isinstance(self.column, NumericColumn):
+            return [1]
+        low, high = self.column.low, self.column.high
+        return [max(-low, high)] if self.kind == Sum.kind else [high - low, 1]
+
+    @property
     def sizes(self) -> list[tuple[int, int]]:
         """For each vector of `measure`, its length and the most that one person can change it (its L1 sensitivity)."""
-        rows = self.rows_per_person
-        if self._starts or not isinstance(self.column, NumericColumn):
-            return [(len(self._starts) or 1, rows)]
-        low, high = self.column.low, self.column.high
-        return [(1, rows * max(-low, high))] if self.kind == Sum.kind else [(1, rows * (high - low)), (1, rows)]
+        return [(len(self._starts) or 1, self.rows_per_person * most) for most in self.per_row]
 
     def measure(self, cells: Cells, rows: int) -> list[list[int]]:
         """Return the exact numbers, which must never leave the owner."""

@@ -191,7 +191,8 @@ class TableOwner(BudgetOwner):
                     f"the question needs an epsilon of {epsilon_text(millionths)}, but {owner} has "
                     f"{epsilon_text(self._left())} left. Use a smaller epsilon, or repeat an earlier question"
                 )
-            answer = with_noise(query.measure(self._table.cells, self._table.summary.rows), query.sizes, millionths)
+            exact = query.measure(self._table.cells, self._table.summary.rows)
+            answer = with_noise(exact, query, millionths)
             values, margin = combined(query, millionths, [answer])
             record: Record = {**about, "answer": answer, "values": values, "margin": margin, "read_at": self._read_at}
             self._folder.append("statistic", asker, now_s, **record)

@@ -149,8 +149,8 @@ class Terms:
         header: The number of the line on which the header starts, counted from 1. By default, the header is the first
             of the first 50 lines that names all required columns.
         missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Words such as ``NULL``,
-            ``NA`` and ``#N/A`` are always missing in a column of `columns`, unless they are among its categories. For
-            `person`, this list replaces those words.
+            ``NA`` and ``#N/A`` are missing too, unless they are among a column's categories. If such a word is a real
+            `person`, give an empty list, or a list that includes ``""``. Only the listed cells are then missing there.
         one_row_per_line: Whether each line below the header is one row, so that no row can change how other rows are
             read. A cell with a line break is then refused. By default, such a cell causes a warning.
 

@@ -14,20 +14,24 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
+from math import inf
 from typing import NamedTuple
 
 from ..tables import BadInput
-from ._assemblies import assembly_key, chromosome_key, known_chromosomes
+from ._assemblies import assembly_with_length, chromosome_key, chromosome_length
 
 BASES = re.compile(r"[ACGTN]+", re.IGNORECASE | re.ASCII)
 FIXED_COLUMNS = 9
-_FIRST_LENGTHS = {"249250621": "GRCh37", "248956422": "GRCh38"}
-"""The length of chromosome 1 in each human assembly."""
+_SYMBOLIC = re.compile(r"[*.].*|.*[.]|.*[][<>].*")
+"""Matches the alleles that the specification allows besides bases, such as ``<DEL>`` and breakends."""
 _CONTIG = re.compile(r"##contig=<(?:.*,\s*)?ID=([^,>]+)")
-_LENGTH = re.compile(r"[<,]\s*length=(\d+)")
+_LENGTH = re.compile(r"[<,]\s*length=(\d{1,18})")
 _BGZF_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000000")
 """The empty block that ends each complete file of bgzip."""
 _chromosome_key = lru_cache(1024)(chromosome_key)
+_OTHER_LENGTH = "{count:,} of the ##contig lines have another length than in {assembly}. Check the assembly"
+_BEYOND_END = "{count:,} of the positions are beyond the end of their chromosome in {assembly}. Check the assembly"
+_OTHER_LETTERS = "{count:,} of the alleles have letters other than A, C, G, T and N, and are left out"
 
 
 class Allele(NamedTuple):
@@ -70,6 +74,7 @@ class VcfContent:
         chromosomes: The chromosomes of the other lines.
         common: The trimmed alleles that have enough carriers.
         rare: The other alleles, with the indexes of their carriers. Another line or file may add carriers.
+        warnings: The signs that the file is misread. They quote no line.
     """
 
     samples: list[str] = field(default_factory=list[str])
@@ -77,6 +82,7 @@ class VcfContent:
     chromosomes: set[str] = field(default_factory=set[str])
     common: set[Allele] = field(default_factory=set[Allele])
     rare: dict[Allele, tuple[int, ...]] = field(default_factory=dict[Allele, tuple[int, ...]])
+    warnings: list[str] = field(default_factory=list[str])
 
 
 def read_vcf(path: str | os.PathLike[str], least: int, assembly: str = "") -> VcfContent:
@@ -114,7 +120,7 @@ def _carriers(
     lines: Iterable[bytes], path: str, assembly: str, content: VcfContent
 ) -> Iterator[tuple[Allele, set[int]]]:
     """Yield the alleles with their carriers, and add the names of samples and chromosomes to `content`."""
-    width = 0
+    width, line, doubts = 0, b"", Counter[str]()
     for number, line in enumerate(lines, 1):
         text = line.decode(errors="replace").removeprefix("\ufeff").rstrip()
         cells = text.split("\t")
@@ -125,24 +131,41 @@ def _carriers(
         try:
             if contig:
                 content.contigs.add(name := chromosome_key(contig[1].strip(), assembly))
-                _check_assembly(name, text, assembly)
+                doubts[_OTHER_LENGTH] += _has_other_length(name, text, assembly)
             elif text and not text.startswith("##"):
+                if cells[0] == "#CHROM":
+                    raise ValueError("it is a second header, as in joined files, which must be given separately")
                 if len(cells) != width:
                     raise ValueError(f"it has {len(cells)} columns, but the header has {width}")
                 content.chromosomes.add(name := _chromosome_key(cells[0], assembly))
-                yield from _line_carriers(cells, name)
+                yield from _line_carriers(cells, name, doubts)
+                doubts[_BEYOND_END] += int(cells[1]) > _chromosome_length(name, assembly)
         except ValueError as error:
             remedy = "Give the file's assembly" if contig else "Correct the line, or export the file again"
             raise BadInput(f"{path}, line {number}: {error}. {remedy}") from None
     if not width:
         _header_width([""], path)
+    content.warnings += [text.format(count=count, assembly=assembly) for text, count in doubts.items() if count]
+    if not line.endswith(b"\n"):
+        content.warnings.append("the last line has no line break. Check that the file is not cut off")
 
 
-def _check_assembly(chromosome: str, line: str, assembly: str) -> None:
-    """Refuse a ``##contig`` line of the other human assembly, because all positions would be wrong."""
-    found = _FIRST_LENGTHS.get(length[1]) if chromosome == "1" and (length := _LENGTH.search(line)) else None
-    if found and known_chromosomes(assembly) and assembly_key(assembly) != assembly_key(found):
+@lru_cache(1024)
+def _chromosome_length(chromosome: str, assembly: str) -> float:
+    return chromosome_length(chromosome, assembly) or inf
+
+
+def _has_other_length(chromosome: str, line: str, assembly: str) -> bool:
+    """Compare a ``##contig`` line with the assembly. Raises `ValueError` if the line belongs to another assembly.
+
+    Any other length is only suspicious, because some programs derive the length from the last position in the file.
+    """
+    expected, given = chromosome_length(chromosome, assembly), _LENGTH.search(line)
+    if expected is None or given is None or int(given[1]) == expected:
+        return False
+    if found := assembly_with_length(chromosome, int(given[1])):
         raise ValueError(f"the file has the chromosomes of {found}, not of {assembly}")
+    return True
 
 
 def _header_width(cells: list[str], path: str) -> int:
@@ -159,7 +182,7 @@ def _header_width(cells: list[str], path: str) -> int:
     return len(cells)
 
 
-def _line_carriers(cells: list[str], chromosome: str) -> Iterator[tuple[Allele, set[int]]]:
+def _line_carriers(cells: list[str], chromosome: str, doubts: Counter[str]) -> Iterator[tuple[Allele, set[int]]]:
     """Yield each allele of a line that has carriers. Symbolic alleles, such as ``<DEL>``, are left out."""
     _, position, _, reference, alternates, *_, keys = cells[:FIXED_COLUMNS]
     if not (position.isascii() and position.isdecimal()):
@@ -176,6 +199,8 @@ def _line_carriers(cells: list[str], chromosome: str) -> Iterator[tuple[Allele, 
             raise ValueError(f"a genotype names allele {index}, but ALT has only {len(choices)}")
         if BASES.fullmatch(reference) and BASES.fullmatch(choices[index - 1]):
             yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).trimmed(), samples
+        elif not _SYMBOLIC.fullmatch(choices[index - 1]):
+            doubts[_OTHER_LETTERS] += 1
 
 
 @lru_cache(1024)

@@ -25,6 +25,8 @@ _MARKS = {
 }
 _PART = 1 << 20
 _FENCE = "```"
+_PADDING = "\0\x1a"
+"""Old programs fill the end of a file with NUL or Ctrl-Z."""
 _HEADER_LINES = 20
 """The most lines of a header whose cells have line breaks."""
 _WRAPPED_NAMED = 10
@@ -102,15 +104,19 @@ class Table:
     def rows(self) -> Generator[Row, None, None]:
         """Yield the non-empty rows below the header. Raises `BadInput`."""
         width = len(self.header)
+        named = max((place for place, cell in enumerate(self.header, 1) if cell), default=width)
         self._row_length = 0
         for line, cells in self._single_lines() if self._one_row_per_line else self._records():
             self._row_length = 0
             if not any(map(cleaned, cells)) or cells[0].startswith(_FENCE):
                 continue
+            if len(cells) == 1 and not cells[0].strip(_PADDING):
+                continue
             if len(cells) != width:
-                if len(cells) < width or any(map(cleaned, cells[width:])):
+                if len(cells) < named or any(map(cleaned, cells[width:])):
                     text = f"{len(cells)} values, but the header names {width} columns"
                     raise BadInput(f"{self.name}, line {line}: {text}")
+                cells.extend([""] * (width - len(cells)))  # The header may end with separators.
                 del cells[width:]
             yield Row(line, cells)
 

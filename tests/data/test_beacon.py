@@ -107,6 +107,10 @@ def test_the_reader_counts_samples_for_each_alternate_allele(tmp_path, save):
         (vcf("2 100 C A 0/1 0/1", "2 101 C A 0/1"), "line 4: it has 10 columns"),
         (vcf("2 100 C A 0/1 0/1").replace(b"s1", b"s0"), "'s0' 2 times"),
         (b"##contig=<ID=chr1,length=248956422>\n" + vcf("2 100 C A 0/1"), "GRCh38, not of hg19"),
+        (b"##contig=<ID=22,length=50818468>\n" + vcf("22 100 C A 0/1"), "GRCh38, not of hg19"),
+        (b"##contig=<ID=1,length=247249719>\n" + vcf("1 100 C A 0/1"), "NCBI36, not of hg19"),
+        (vcf("2 100 C A 0/1") * 2, "second header"),
+        (vcf("CM000664.2 100 C A 1"), "belongs to GRCh38, not to hg19"),
         (vcf("2 1e2 C A 0/1"), "POS"),
         (vcf("2 100 C A 0/2"), "allele 2"),
         (vcf("2 100 C A C/A"), "genotype"),
@@ -173,6 +177,7 @@ async def test_other_questions_get_the_error_response(tmp_path):
             ("start", "-1"),
             ("start", "90,110"),
             ("start", "9" * 30),
+            ("start", "243199373"),
             ("end", "100"),
             ("filters", "NCIT:C20197"),
             ("alternateBases", "A,T"),
@@ -254,6 +259,18 @@ async def test_chromosomes_are_resolved_and_an_unknown_name_is_an_error(tmp_path
             assert "400 referenceName=" in await get(session, referenceName=name)
         cows = [await get(session, referenceName=name, assemblyId="ARS-UCD1.2") for name in ("chr29", "28", "MT")]
         assert (cows[:2], cows[2][:3]) == ([True, False], "400")
+
+
+@pytest.mark.parametrize("name", ["CM000664.2", "chr02"])
+async def test_a_file_may_have_genbank_names_or_leading_zeros(tmp_path, name):
+    async with client_of({"north": owner(tmp_path, f"{name} 100 C A 1", assembly="GCA_000001405.15")}) as session:
+        assert await get(session, assemblyId="GRCh38") is True
+
+
+async def test_a_file_with_only_unknown_names_denies_no_chromosome(tmp_path):
+    async with client_of({"north": owner(tmp_path, "chromosome_2 100 C A 1")}) as session:
+        assert "not a known chromosome" in await get(session)
+        assert await get(session, referenceName="chromosome_2") is True
 
 
 async def test_n_matches_each_allele_that_has_enough_carriers(tmp_path):

@@ -12,6 +12,7 @@ from agentbus.data._cohort import Cohort
 from agentbus.data._vcf import Allele
 from agentbus.errors import ConfigurationError
 from agentbus.tables import BadInput
+from agentbus.testing import Simulation
 
 from .test_beacon import vcf
 
@@ -65,3 +66,37 @@ def test_a_cache_that_cannot_be_written_only_warns(tmp_path):
     assert (len(cohort.alleles), "cannot write the cache" in cohort.warnings[0]) == (1, True)
     with pytest.raises(ConfigurationError, match="list of paths"):
         GenomeOwner([], assembly="GRCh37", askers=["beacon"])
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b"##contig=<ID=2,length=101>\n" + vcf("2 100 C A 1"), "1 of the ##contig lines have another length"),
+        (vcf("2 243199373 C A 1", "2 243199374 C A 1"), "1 of the positions are beyond the end"),
+        (vcf("2 100 I D 1", "2 101 C R 1", "2 102 C <DEL>,*,C]3:5] 1/2/3"), "2 of the alleles have letters"),
+        (vcf("2 100 C A 0/1")[:-5], "not cut off"),
+        (vcf("two 100 C A 1"), "no line on a chromosome of GRCh37"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_sign_of_misreading_causes_a_warning_with_and_without_the_cache(tmp_path, content, cause):
+    (path := tmp_path / "cohort.vcf").write_bytes(content)
+    for cached in (0, 1):
+        cohort = Cohort([path], 1, "GRCh37", tmp_path / "cache")
+        assert (cohort.cached, [cause in warning for warning in cohort.warnings]) == (cached, [True])
+
+
+@pytest.mark.parametrize(
+    ("assembly", "warning"), [("hg19", "chromosomes 21, 22, X, Y, MT, so"), ("GRCh83", "not GRCh37")]
+)
+def test_an_owner_logs_what_its_cohort_has_and_lacks(tmp_path, assembly, warning):
+    (path := tmp_path / "cohort.vcf").write_bytes(vcf(*(f"{number} 100 C A 1 0" for number in range(1, 21))))
+
+    async def scenario(sim):
+        await sim.node("north", agents=[GenomeOwner(path, assembly=assembly, askers=["beacon"], least=1)])
+
+    simulation = Simulation(seed=1)
+    simulation.run(scenario)
+    (summary,) = [entry for entry in simulation.logs if entry["event"] == "the cohort was read"]
+    assert (summary["samples"], summary["alleles"]) == (2, 20)
+    assert any(warning in entry["event"] for entry in simulation.logs)

@@ -72,13 +72,24 @@ def test_words_for_missing_values_are_not_entries(tmp_path):
     content = "id\n7\nNULL\nNA\n#N/A\n?\n"
     found, warning = entries(tmp_path, content)
     assert (found, "in 3 of its cells" in warning) == (["7", "?"], True)
-    assert entries(tmp_path, content, missing=["null", "#N/A", "?"]) == (["7", "NA"], "")
+    assert entries(tmp_path, content, missing=["?"])[0] == ["7"]
+    assert entries(tmp_path, content, missing=["null", "#N/A", "na", "?"]) == (["7"], "")
+    assert entries(tmp_path, content, missing=["", "null", "#N/A", "?"]) == (["7", "NA"], "")
+    assert entries(tmp_path, "id\n7\n\\N\n<NA>\n(null)\n")[0] == ["7"]
     with pytest.raises(BadInput, match="with decimals"):
         entries(tmp_path, "id\n4711.0\nNA\n")
 
 
 @pytest.mark.parametrize(
-    ("entry", "cause"), [("7.0", "decimals"), ("4.711", "thousands"), ("#DIV/0!", "spreadsheet"), ("a\0", "control")]
+    ("entry", "cause"),
+    [
+        ("7.0", "decimals"),
+        ("4.711", "thousands"),
+        ("#DIV/0!", "spreadsheet"),
+        ("a\0", "control"),
+        ("'0471", "marks text"),
+        ('="0471"', "marks text"),
+    ],
 )
 def test_an_entry_that_an_export_has_changed_causes_a_warning(tmp_path, entry, cause):
     found, warning = entries(tmp_path, f"id\n1\n{entry}\n")
@@ -90,8 +101,33 @@ def test_missing_values_of_a_table(tmp_path):
     assert (found.cells["age"], found.summary.columns["age"].missing) == ([None] * 4 + [7], 4)
     assert "line 2" in table(tmp_path, "id,age\nNA,1\n").summary.warnings[0]
     assert table(tmp_path, "id,age\nNA,1\n", missing=[]).summary.warnings == []
-    with pytest.raises(BadInput, match="'NULL', which stands for a missing value"):
-        table(tmp_path, "id,age\nNULL,1\n", rows_per_person=2)
+    for missing in (None, ["-99"]):
+        with pytest.raises(BadInput, match="'NULL', which stands for a missing value"):
+            table(tmp_path, "id,age\nNULL,1\n", rows_per_person=2, missing=missing)
+    with pytest.raises(BadInput, match=r"no column 'missing'.*above the line \[columns\]"):
+        table(tmp_path, "id,age\n1,1\n", {**AGE, "missing": ["-99"]})
+
+
+def test_headings_that_differ_only_in_letter_case_cause_a_warning(tmp_path):
+    found = table(tmp_path, "id,Age,age\n1,2,3\n")
+    assert (found.cells["age"], "column 3 is read" in found.summary.warnings[0]) == ([3], True)
+
+
+@pytest.mark.parametrize(
+    "content",
+    ["id,age,,\n1,7\n", "id,age\n1,7\n\x1a", "id,age\n1,7\n\0\0\0", f"id,age,note\n1,7,{'x' * 200_000}\n"],
+    ids=["separators", "ctrl-z", "nul", "long cell"],
+)
+def test_padding_and_long_cells_are_read(tmp_path, content):
+    limit = csv.field_size_limit()
+    assert table(tmp_path, content, one_row_per_line=True).cells == {"age": [7]}
+    assert csv.field_size_limit() == limit
+
+
+@pytest.mark.parametrize("rows", [1, 5])
+def test_people_whose_numbers_a_spreadsheet_has_rounded_are_not_merged(tmp_path, rows):
+    with pytest.raises(BadInput, match=r"line 3: .*has rounded"):
+        table(tmp_path, "id,age\n1.23457E+15,1\n1.23457E+15,2\n", rows_per_person=rows)
 
 
 def test_a_stray_quote_causes_a_warning_or_with_one_row_per_line_an_error(tmp_path):

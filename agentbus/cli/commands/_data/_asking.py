@@ -11,7 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, margin_of, overlap, run_at
+from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, overlap, run_at
+from agentbus.data._ask import dry_run
 from agentbus.data._codec import DataOffer, DescribeData, read_columns
 from agentbus.data._private_table import read_list
 from agentbus.data._run_at import DEADLINE_S
@@ -123,7 +124,7 @@ def _question(arguments: Namespace) -> Count | Sum | Mean | Histogram:
         raise UsageError("--rows applies only to a mean with --dry-run. Leave it out")
     if kind == "count":
         if column:
-            raise UsageError("count takes no column. Choose the people with --where")
+            raise UsageError("count takes no column. Choose the rows with --where")
         return Count(where=where)
     if not column:
         raise UsageError(f"{kind} needs a column, as in agentbus data ask {kind} age")
@@ -145,9 +146,9 @@ async def _ask(arguments: Namespace) -> Statistic:
 async def _dry_run(arguments: Namespace) -> None:
     question, owners = _question(arguments), _owners(arguments)
     async with _node(arguments) as node:
-        margin = await margin_of(
-            node, question, epsilon=arguments.epsilon, to=owners, rows=arguments.rows, timeout_s=arguments.timeout
-        )
+        margin, warnings = await dry_run(node, question, arguments.epsilon, owners, arguments.rows, arguments.timeout)
+    for warning in warnings:
+        output.note(f"warning: {warning}")
     if arguments.json:
         output.record({"margin": margin})
     else:
@@ -170,7 +171,7 @@ def _execute_ask(arguments: Namespace) -> int:
         margin = _rounded(result.margin, 3)
         digits = 6 if arguments.question == "mean" else 15
         rows = [[label, _rounded(value, digits), margin] for label, value in result.values.items()]
-        output.table(((arguments.column or "people").upper(), "VALUE", "MARGIN"), rows, ("VALUE", "MARGIN"))
+        output.table(((arguments.column or "rows").upper(), "VALUE", "MARGIN"), rows, ("VALUE", "MARGIN"))
         output.note(f"answered by {', '.join(result.owners)}; each margin holds with a probability of 95 %")
         for owner, time in read_at.items():
             output.note(f"the answer of {owner} is from its table as it was read at {time}")

@@ -25,7 +25,8 @@ def add_format(parser: ArgumentParser) -> None:
         "--missing",
         action="append",
         metavar="TEXT",
-        help="a cell that is not an entry; repeatable (default: NULL, NA, #N/A and similar words)",
+        help="a cell that is not an entry; repeatable (NULL, NA, #N/A and similar words are not entries either, "
+        "unless you also give --missing '')",
     )
     add(
         "--one-row-per-line",
@@ -74,7 +75,8 @@ def _execute(arguments: Namespace) -> int:
     output.line(f"people: {summary.people:,} in {summary.rows:,} rows")
     headings = ("COLUMN", "MISSING", "OUT OF BOUNDS", "IN NO CATEGORY")
     rows = [[" ".join(name.split()), *map(str, asdict(each).values())] for name, each in summary.columns.items()]
-    output.table(headings, rows, headings[1:])
+    width = len(headings) if arguments.terms else 2  # Only terms have bounds and categories.
+    output.table(headings[:width], [row[:width] for row in rows], headings[1:width])
     for example in summary.examples:
         output.line(f"compared as: {example}")
     for warning in summary.warnings:
