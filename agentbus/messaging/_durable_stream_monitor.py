@@ -138,7 +138,9 @@ class StreamMonitor:
         if share < NEARLY_FULL:
             setting = "max_age_s"
         self._log.error(
-            f"durable events {'were' if loss.certain else 'may have been'} dropped before they were handled",
+            "durable events were dropped before they were handled"
+            if loss.certain
+            else "durable events may have been dropped before they were handled",
             consumer=consumer,
             lost=loss.certain,
             at_most=loss.at_most,
