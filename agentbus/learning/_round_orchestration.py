@@ -127,7 +127,7 @@ class Participants:
         enough, grace_s, deadline_s = settings.terms
         ends_s = self._loop.time() + deadline_s
         failed: dict[str, str] = {}
-        faults: dict[str, tuple[str, str]] = {}  # the outcome and detail of each learner whose update was unusable
+        previous: RoundResult | None = None
         names: list[str] | None = None
         extensions = EXTENSIONS
         while True:
@@ -142,21 +142,17 @@ class Participants:
                 return found
             names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
             failed |= {name: why for name, why in found.left_out.items() if why}
-            for name, why in found.left_out.items():
-                if why not in ("", LATE, DIED):
-                    faults[name] = why, found.details.get(name, why)
             others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.least
             if extensions and news and (others or self._was_lost(news)):
                 ends_s, extensions = self._loop.time() + deadline_s, extensions - 1
             ends_s = max(ends_s, roster.no_link_s + deadline_s)
             hopeless = set(roster.awake) <= failed.keys() and not {LATE, DIED} & set(failed.values())
             if hopeless or found.vector is not None or self._loop.time() >= ends_s:
-                # The deadline may have cut a failing learner's last attempt short.
-                for name, cause in faults.items():
-                    if found.outcomes.get(name) == LATE:
-                        found.outcomes[name], found.details[name] = cause
+                if previous is not None and _was_cut_short(found, previous):
+                    found = previous
                 longer = ": raise deadline_s if they need longer" if LATE in found.left_out.values() else ""
                 raise TooFewReplies(f"round {number} of federation {settings.name!r}: {found.why}{longer}")
+            previous = found
             if not others:
                 # They may still compute for an earlier coordinator, or start again.
                 await asyncio.sleep(grace_s or RETRY_S)
@@ -299,3 +295,9 @@ def _evaluated(outcomes: Mapping[str, str], heard: RoundAnswers, outdated: Colle
 
 def _mean(samples: Sequence[float]) -> float:
     return sum(samples) / len(samples) if samples else 1
+
+
+def _was_cut_short(last: RoundResult, previous: RoundResult) -> bool:
+    """Return whether the deadline has made learners late that had answered, which hides why the round has failed."""
+    late = {name for name, outcome in last.outcomes.items() if outcome == LATE}
+    return late <= previous.outcomes.keys() and any(previous.outcomes[name] not in (LATE, DIED) for name in late)

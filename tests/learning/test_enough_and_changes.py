@@ -37,6 +37,17 @@ def test_a_run_that_cannot_get_enough_updates_ends():
         train([Adds(1), Adds(1), Adds(1, "raise")], enough=3, deadline_s=5)
 
 
+@pytest.mark.parametrize("options", [{}, {"privacy": masks(threshold=2)}])
+def test_the_deadline_of_the_last_attempt_does_not_hide_the_cause(options):
+    async def work(sim, node):
+        async for _ in Federation(node, [np.zeros(1)], name="toys", enough=3, deadline_s=3, **options).rounds(1):
+            pass
+
+    with pytest.raises(TooFewReplies, match=r"only 2 could be used: c: .*no data") as raised:
+        simulate({"a": Adds(1), "b": Adds(1), "c": Adds(1, "raise")}, work)
+    assert "late" not in str(raised.value)
+
+
 def test_at_least_enough_learners_are_drawn():
     assert train([Adds(1) for _ in range(6)], enough=4, sample=0.2) == ([4, 4, 4], 3)
 
