@@ -91,9 +91,20 @@ class NameLease:
 
     async def watch(self, ctx: Context) -> None:
         """Run until another owner has taken the name, and then raise `RuntimeError`, which ends the agent."""
+        was_held = True
         while not self._rival:
             await asyncio.sleep(CONFIG.poll_s)
-            if self._opened is not None and not self._opened[2].sure:
+            if self._opened is None:
+                continue
+            held = self._opened[2].sure
+            if was_held and not held:
+                ctx.log.warning(
+                    "the owner cannot renew the lease on its name, and answers nothing. Check the broker and its "
+                    "storage. If the broker no longer has storage, restart the owner"
+                )
+            elif held and not was_held:
+                ctx.log.info("the owner holds the lease on its name again")
+            if not (was_held := held):
                 await self._look_for_rival(ctx)
         raise RuntimeError(self._rival)  # Supervision would restart this task after an `AgentBusError`.
 

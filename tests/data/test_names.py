@@ -110,6 +110,7 @@ def test_an_owner_answers_nothing_while_it_cannot_renew_its_lease(tmp_path):
         for request, reply in [(DescribeData(), DataOffer), (AskStatistic(kind="count", millionths=1), NoisyNumbers)]:
             with pytest.raises(Busy, match="does not hold the lease"):
                 await node.request(request, reply, to="north")
+        assert sum("cannot renew the lease" in entry["event"] for entry in sim.logs) == 1
 
     Simulation(seed=1).run(scenario)
     assert read_records(tmp_path / "state") == []

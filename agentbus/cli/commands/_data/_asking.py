@@ -48,9 +48,15 @@ async def _ls(arguments: Namespace) -> None:
             replies = await node.gather(DescribeData(), DataOffer, timeout_s=arguments.timeout)
             offers = sorted(((reply.sender, reply.message) for reply in replies), key=lambda pair: pair[0])
         except NoResponders:
-            offers = []
+            output.note(f"no owner has answered in realm {arguments.realm!r}. agentbus data serve starts one")
+            return
+    for owner, error in replies.failures.items():
+        output.note(f"{owner} is not listed: {error}")
     if not offers:
-        output.note(f"no owner has answered in realm {arguments.realm!r}. agentbus data serve starts one")
+        output.note(
+            f"no owner has answered in realm {arguments.realm!r}. An owner that cannot renew its lease does not "
+            "answer, so check the logs of your owners before you start another"
+        )
     elif arguments.json:
         for owner, offer in offers:
             output.record(_offer_as_json(owner, offer))
