@@ -178,19 +178,28 @@ async def test_a_person_is_shown_all_of_it_or_told_that_it_is_not(where: tuple[s
         Node(url, realm=realm, name="shop", agents=[Till(), Approvals([ANNA.public])]) as shop,
         Node(url, realm=realm, name="client") as client,
     ):
-        newer = Reading.FromString(Reading(room="x" * 3000).SerializeToString() + b"\xfa\x01\x06secret")
+        newer = Reading.FromString(
+            Reading(room="x" * 3000).SerializeToString() + b"\xf0\x01\x07" * 70 + b"\xfa\x01\x06secret"
+        )
         paying = asyncio.create_task(client.request(newer, TargetReply, to="till", timeout_s=120))
         await until(lambda: waiting_at(shop) == 1, within_s=60.0)
         ((_, call),) = await waiting(client, desks=1)
-        short, whole, unknown = await asyncio.gather(
+        short, untyped, whole, unknown = await asyncio.gather(
             agentbus("approve", "ls", *where, *KNOWN),
+            agentbus("approve", "ls", call.id, *where),
             agentbus("approve", "ls", call.id, *where, *KNOWN, "--json"),
             agentbus("approve", "ls", "7", *where),
         )
         assert f"{shlex.join(['agentbus', 'approve', 'ls', call.id, *where])} shows it" in short.out
         (shown,) = whole.objects
         assert shown["request"]["note"] == "it has fields that the local version of examples.climate.v1.Reading lacks"
-        assert [31, "text", "secret"] in shown["request"]["fields"]
+        assert shown["request"]["fields"] == [
+            [1, "text", "x" * 3000],
+            *[[30, "varint", 7]] * 70,
+            [31, "text", "secret"],
+        ]
+        assert shown["request"]["hex"] == newer.SerializeToString().hex()
+        assert f"1:'{'x' * 3000}' {'30:7 ' * 70}31:'secret'" in untyped.out
         assert (unknown.status, "no call '7' waits" in unknown.err) == (1, True)
         paying.cancel()
 

@@ -6,11 +6,9 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Any
 
-from google.protobuf.message import DecodeError, Message
-
 from agentbus._inspection._approvals import ListedCall, ask_desks, by_urgency, only_call, send_decision
 from agentbus._inspection._queries import CommandConnection
-from agentbus.errors import ConfigurationError, NoResponders, SchemaMismatch
+from agentbus.errors import ConfigurationError, NoResponders
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     WaitingCall,
@@ -21,8 +19,8 @@ from ... import _output as output
 from ..._broker_connection import linked
 from ..._common_options import again
 from ..._error_output import UsageError
-from ..._types._message_decoding import DecodedMessage, fields_of
 from ..._types._message_type_registry import KnownTypes, load_types
+from ..._types._signed_content import signed_content
 
 COLUMNS = ("ID", "APPROVAL", "CALL", "NODE", "ASKED BY", "LEFT", "REQUEST")
 ANSWER_COLUMNS = ("ID", "ANSWER", "APPROVAL", "CALL", "NODE", "ASKED BY", "REQUEST")
@@ -130,7 +128,7 @@ def _as_json(each: ListedCall, known: KnownTypes) -> dict[str, Any]:
         "agreed": list(call.agreed),
         "remaining_s": call.remaining_ms / 1000,
         "type": call.type,
-        "request": _seen(call, known).as_json() if call.payload or not call.payload_size else None,
+        "request": signed_content(call.type, call.payload, known).value if each.complete else None,
     }
 
 
@@ -142,33 +140,5 @@ def _text(call: WaitingCall, known: KnownTypes, arguments: Namespace) -> str:
 
 
 def request_text(call: WaitingCall, known: KnownTypes) -> str:
-    """Format the request of a call on one line."""
-    return _seen(call, known).as_text()
-
-
-def _seen(call: WaitingCall, known: KnownTypes) -> DecodedMessage:
-    """Decode the request as JSON if all its fields are known, and otherwise list its fields by number."""
-    kind = known.get(call.type)
-    if kind is None:
-        note = f"type {call.type} is not known here"
-    elif not _whole(kind, call.payload):
-        note = f"it has fields that the local version of {call.type} lacks"
-    else:
-        try:
-            return DecodedMessage(
-                subject="", type=call.type, message=known.read(call.type, call.payload), body=call.payload
-            )
-        except SchemaMismatch as error:
-            note = str(error)
-    return DecodedMessage(subject="", type=call.type, note=note, fields=fields_of(call.payload), body=call.payload)
-
-
-def _whole(kind: type[Message], payload: bytes) -> bool:
-    """Return whether the type covers every field. If not, an agent with a newer type sees more than the user does."""
-    try:
-        message = kind.FromString(payload)
-    except DecodeError:
-        return True  # The caller reports that the payload is unreadable.
-    size = message.ByteSize()
-    message.DiscardUnknownFields()
-    return message.ByteSize() == size
+    """Format the whole request of a call on one line."""
+    return signed_content(call.type, call.payload, known).text

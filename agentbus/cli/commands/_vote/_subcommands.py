@@ -3,22 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import math
-import struct
 import time
 from argparse import Namespace
-from collections.abc import Iterable
 from contextlib import aclosing, suppress
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
-from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from agentbus.errors import ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.ledger._log_directory import content_of
-from agentbus.observability._terminal_escaping import printable
 from agentbus.security import KeyPair
 from agentbus.votes import Charter
 from agentbus.votes._ballots import Ballot, chosen_id, tally
@@ -32,8 +26,8 @@ from ... import _output as output
 from ..._broker_connection import a_node
 from ..._common_options import tell
 from ..._error_output import UsageError
-from ..._types._message_decoding import DecodedMessage, Field, Fields
 from ..._types._message_type_registry import KnownTypes, load_types
+from ..._types._signed_content import signed_content
 
 COLUMNS = ("ID", "TYPE", "PROPOSER", "YES", "NO", "NEEDED", "LEFT", "PROPOSAL")
 NUMBERS = ("YES", "NO", "NEEDED", "LEFT")
@@ -169,44 +163,4 @@ def _shown(proposal: SignedProposal, known: KnownTypes) -> tuple[object, str]:
             value = {"name": charter.name, "needed": charter.needed, **rule}
             value |= {"log": str(charter.log), "witnesses": witnesses}
             return value, output.compact(value)
-    if known.get(name) is None:
-        return _by_numbers(proposal, f"type {name} is not known here")
-    if not _is_complete(proposal, known):
-        return _by_numbers(proposal, f"it has fields that the local version of {name} lacks")
-    try:
-        seen = DecodedMessage(subject="", type=name, message=known.read(name, payload), body=payload)
-    except SchemaMismatch as error:
-        return _by_numbers(proposal, str(error))
-    if known.reads_all(name):
-        return seen.as_json(), seen.as_text()
-    value, text = _by_numbers(proposal, "an Any may hide fields, so all fields follow")
-    return value | seen.as_json(), f"{seen.as_text()} {text}"
-
-
-def _by_numbers(proposal: SignedProposal, note: str) -> tuple[dict[str, Any], str]:
-    """Show all fields by their numbers, or all bytes if the payload has no such fields."""
-    payload = proposal.payload
-    fields: Fields | None = None
-    with suppress(DecodeError):
-        found = cast("Iterable[Any]", UnknownFieldSet(Empty.FromString(payload)))
-        fields = [_field(each.field_number, each.wire_type, each.data) for each in found]
-    seen = DecodedMessage(subject="", type=proposal.type, note=note, fields=fields, body=payload)
-    text = seen.as_text() if fields else f"({note}; {len(payload)} bytes) {payload.hex()}"
-    return seen.as_json() | {"hex": payload.hex()}, text
-
-
-def _field(number: int, wire_type: int, data: Any) -> Field:
-    match wire_type:
-        case 0:
-            return number, "varint", data
-        case 1 | 5:
-            kind, code, size = ("fixed64", "<d", 8) if wire_type == 1 else ("fixed32", "<f", 4)
-            value = struct.unpack(code, data.to_bytes(size, "little"))[0]
-            return number, kind, value if math.isfinite(value) else f"{value} ({data:#x})"
-        case 2:
-            with suppress(UnicodeDecodeError):
-                if printable(text := data.decode()) == text:
-                    return number, "text", text
-            return number, "bytes", data.hex()
-        case _:
-            raise DecodeError("a group cannot be shown as a field")
+    return signed_content(name, payload, known)
