@@ -352,8 +352,8 @@ class Refused(RequestFailed):
         true.
 
     Attributes:
-        reason: Why a seller of `agentbus.hire` refused, such as ``"expired"`` or ``"unpaid"``. The guide to paid
-            services lists the values. It is empty if the agent gave no reason.
+        reason: Why a seller of `agentbus.hire` or a clerk of `agentbus.votes` refused, such as ``"unpaid"``. The guides
+            to paid services and to voting list the values. It is empty if the agent gave no reason.
     """
 
     code = 403

@@ -15,13 +15,14 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from ..agents._handler_context import Context
-from ..errors import LedgerInvalid, Refused, Unauthorized
+from ..errors import LedgerInvalid, Unauthorized
 from ..ledger import Folder, InBucket
 from ..ledger._log_store import BESIDE
 from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, tally
 from ._codec import ProposalWithVotes, SignedProposal, SignedVote
 from ._decision_log import DecisionLog, announce
 from ._decisions import successor_in
+from ._refusals import refused
 
 MAX_OPEN = 1000
 """The maximum number of open proposals of one member."""
@@ -93,9 +94,10 @@ class BallotBox:
             return stored.proposal
         if first_id in self.ended:
             return ProposalWithVotes.FromString(await self._store.read(_path(first_id)) or b"").proposal
-        raise Refused(
+        raise refused(
+            "clerk lacks charter",
             f"the id {chosen_id(proposal)!r} was decided under a charter that the clerk does not know. Start the clerk "
-            "with the log's first charter."
+            "with the log's first charter.",
         )
 
     async def submit(self, proposal: SignedProposal) -> None:
@@ -108,15 +110,21 @@ class BallotBox:
         name = ballot.check(sequence.charter)
         proposal.DiscardUnknownFields()
         if len(proposal.payload) > MAX_PAYLOAD or proposal.ByteSize() > MAX_PAYLOAD + 2048:
-            raise Refused(f"the proposal exceeds {MAX_PAYLOAD} bytes. Propose the id of stored content instead.")
+            raise refused(
+                "too large", f"the proposal exceeds {MAX_PAYLOAD} bytes. Propose the id of stored content instead."
+            )
         if (late_s := self._ctx.clock() - proposal.deadline_us / 1e6) >= 0:
-            raise Refused(f"the deadline passed {late_s:.1f} s ago. Use a later deadline, and compare the clocks.")
+            raise refused(
+                "expired", f"the deadline passed {late_s:.1f} s ago. Use a later deadline, and compare the clocks."
+            )
         if sum(each.ballot.proposal.proposer == proposal.proposer for each in self.open.values()) >= MAX_OPEN:
-            raise Refused(f"member {name!r} has {MAX_OPEN} open proposals. Wait until some of them have ended.")
+            raise refused(
+                "too many", f"member {name!r} has {MAX_OPEN} open proposals. Wait until some of them have ended."
+            )
         try:
             successor_in(ballot, sequence.charter)
         except LedgerInvalid as error:
-            raise Refused(str(error)) from None
+            raise refused("bad charter", str(error)) from None
         stored = ProposalWithVotes(proposal=proposal)
         await self._write(ballot.id, stored)
         self.open[ballot.id] = OpenProposal(ballot, stored)
@@ -135,7 +143,9 @@ class BallotBox:
             if first.member == vote.member:
                 if first.yes != vote.yes:
                     word = "yes" if first.yes else "no"
-                    raise Refused(f"member {name!r} has already voted {word}, and the first vote counts")
+                    raise refused(
+                        "already voted", f"member {name!r} has already voted {word}, and the first vote counts"
+                    )
                 return
         vote.DiscardUnknownFields()
         stored = ProposalWithVotes(proposal=found.stored.proposal, votes=[*found.stored.votes, vote])
@@ -149,14 +159,21 @@ class BallotBox:
     def find(self, proposal_id: str) -> OpenProposal:
         """Return a proposal that takes votes. Raises `Refused`."""
         if (number := self._log.sequence.numbers.get(proposal_id)) is not None:
-            raise Refused(f"the vote is too late. Proposal {proposal_id} was accepted as decision {number}.")
+            raise refused(
+                "too late", f"the vote is too late. Proposal {proposal_id} was accepted as decision {number}."
+            )
         if proposal_id in self.ended:
-            raise Refused(f"the vote is too late. Proposal {proposal_id} has ended: {self.ended[proposal_id][0]}.")
+            raise refused(
+                "too late", f"the vote is too late. Proposal {proposal_id} has ended: {self.ended[proposal_id][0]}."
+            )
         found = self.open.get(proposal_id)
         if found is None:
-            raise Refused(f"there is no open proposal {proposal_id[:64]!r}. agentbus vote ls lists the open proposals.")
+            raise refused(
+                "no proposal",
+                f"there is no open proposal {proposal_id[:64]!r}. agentbus vote ls lists the open proposals.",
+            )
         if self._ctx.clock() >= found.ballot.proposal.deadline_us / 1e6:
-            raise Refused(f"the vote is too late. The deadline of proposal {proposal_id} has passed.")
+            raise refused("too late", f"the vote is too late. The deadline of proposal {proposal_id} has passed.")
         return found
 
     def next_deadline_s(self) -> float:

@@ -20,6 +20,7 @@ from ._ballots import id_of
 from ._charter import Charter
 from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, SignedProposal
 from ._decision_log import DecisionLog, announce
+from ._refusals import refused
 
 WAIT_S = 1.0
 """Seconds for which a request waits for an outcome. The clerk also checks its clock at this interval."""
@@ -150,18 +151,18 @@ class ClerkTerm:
                 case "show":
                     return ClerkReply(proposals=[self._box.find(request.show).stored])
                 case _:
-                    raise Refused("the clerk does not know this request. Upgrade the clerk.")
+                    raise refused("clerk too old", "the clerk does not know this request. Upgrade the clerk.")
         except (StorageFull, PayloadTooLarge) as error:
             text = f"the clerk has no room for this request: {error}"
-            # A voter keeps sending its vote until there is room.
-            return ClerkReply(unavailable=text) if action == "cast" else ClerkReply(refused=True, reason=text)
+            if action == "cast":  # A voter keeps sending its vote until there is room.
+                return ClerkReply(unavailable=text)
+            return _refusal(refused("clerk full" if isinstance(error, StorageFull) else "too large", text))
         except (Refused, Unauthorized) as error:
             # A clerk that was replaced does not know the newest proposals and charters, but an outcome is final.
             final = request.cast.id in self._log.sequence.numbers or request.cast.id in self._box.ended
             if not final and isinstance(self._store, FencedBucket):
                 await self._store.confirm()
-            refused = isinstance(error, Refused)
-            return ClerkReply(refused=refused, unauthorized=not refused, reason=str(error))
+            return _refusal(error) if isinstance(error, Refused) else ClerkReply(unauthorized=True, reason=str(error))
 
     @property
     def trouble(self) -> str:
@@ -234,3 +235,7 @@ class ClerkTerm:
                 reply.proposals.append(each.stored)
                 size += each.stored.ByteSize()
         return reply
+
+
+def _refusal(error: Refused) -> ClerkReply:
+    return ClerkReply(refused=True, refusal=error.reason, reason=str(error))

@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import AsyncGenerator, Collection
 
 from ..agents._request_and_gather import Speaker
-from ..errors import NoResponders, NotConnected, Refused, Unauthorized
+from ..errors import NoResponders, NotConnected, Unauthorized
 from ..transports._stream_specs import STORAGE_S
 from ._ballots import Ballot, id_of
 from ._charter import Charter
 from ._codec import ClerkReply, ClerkRequest, DecisionProof, ProposalWithVotes, SignedVote
+from ._refusals import refusal_from
 
 TIMEOUT_S = 3.0
 """Seconds that the clerks have for one request."""
@@ -55,8 +56,12 @@ class ClerkClient:
                     "realm hosts its Clerk."
                 )
             await asyncio.sleep(RETRY_S)
-        if reply.refused or reply.unauthorized:
-            raise (Refused if reply.refused else Unauthorized)(reply.reason)
+        if reply.refused:
+            # A clerk that sends no reasons does not know chosen ids either.
+            uses_id = request.WhichOneof("action") in ("propose_once", "find_first")
+            raise refusal_from(reply.refusal or ("clerk too old" if uses_id else ""), reply.reason)
+        if reply.unauthorized:
+            raise Unauthorized(reply.reason)
         return reply
 
     async def _attempt(self, request: ClerkRequest) -> ClerkReply:

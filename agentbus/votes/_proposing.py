@@ -24,7 +24,6 @@ from ..errors import (
     DeadlineExceeded,
     NoResponders,
     PayloadTooLarge,
-    Refused,
     SchemaMismatch,
     Unauthorized,
 )
@@ -35,6 +34,7 @@ from ._charter import Charter, charter_from, check_charter, check_successor, typ
 from ._client import RETRY_S, TAKEOVER_S, ClerkClient
 from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, ProposalWithVotes, SignedProposal
 from ._decisions import Decision, value_of, verified_decision
+from ._refusals import refused
 
 T = TypeVar("T", bound=Message | Charter)
 
@@ -93,7 +93,8 @@ async def propose(
             acknowledged the proposal within that time, or there is still no decision 30 s after the deadline. Repeat
             the call with the same `id`, or use `outcome_of`.
         Refused: The member has used the `id` for other content or with an earlier key, or already has 1,000 open
-            proposals. The clerk also refuses if its store is full, or if it is too old to support `id`.
+            proposals. The clerk also refuses if its store is full, or if it is too old to support `id`. See the
+            error's `reason`.
         ConfigurationError, PayloadTooLarge: An argument is invalid.
     """
     check_duration("deadline_s", deadline_s := number("deadline_s", deadline_s))
@@ -156,7 +157,7 @@ def _payload(charter: Charter, value: Message | Charter) -> bytes:
 
 async def _submit_and_wait(node: Speaker, charter: Charter, ballot: Ballot, value: T, deadline_s: float) -> Decision[T]:
     loop, proposal = asyncio.get_running_loop(), ballot.proposal
-    until_s = loop.time() + deadline_s + TAKEOVER_S
+    until_s = ends_s = loop.time() + deadline_s + TAKEOVER_S
     submit = ClerkRequest(propose_once=proposal) if chosen_id(proposal) else ClerkRequest(propose=proposal)
     clerk = ClerkClient(node, charter, min(deadline_s, TAKEOVER_S))
     try:
@@ -171,6 +172,7 @@ async def _submit_and_wait(node: Speaker, charter: Charter, ballot: Ballot, valu
         if request.HasField("propose_once") and reply.state != UNKNOWN:
             first, its_charter = _first_in(reply, proposal, charter)
             _check_same_content(first.proposal, proposal, type(value))
+            until_s = ends_s + max(0, first.proposal.deadline_us - proposal.deadline_us) / 1e6
         if (decision := _decision(reply, first, its_charter, type(value))) is not None:
             return decision
         if loop.time() >= until_s:
@@ -211,9 +213,13 @@ def _first_in(reply: ClerkReply, asked: SignedProposal, charter: Charter) -> tup
     if first.proposal.nonce != asked.nonce:
         raise Unauthorized(f"the clerk sent a proposal other than {chosen!r}. Do not trust this clerk.")
     if first.proposal.proposer != asked.proposer:
-        raise Refused(f"the member has used the id {chosen!r} with an earlier key. Pass that key to outcome_of().")
+        raise refused(
+            "earlier key", f"the member has used the id {chosen!r} with an earlier key. Pass that key to outcome_of()."
+        )
     if first.proposal.type != asked.type:
-        raise Refused(f"the id {chosen!r} was used for a {first.proposal.type}. Use a new id for other content.")
+        raise refused(
+            "id used", f"the id {chosen!r} was used for a {first.proposal.type}. Use a new id for other content."
+        )
     return first, its_charter
 
 
@@ -221,7 +227,7 @@ def _check_same_content(first: SignedProposal, repeated: SignedProposal, kind: t
     with suppress(SchemaMismatch):  # Equal messages can have different bytes, because a map has no fixed order.
         if first.payload == repeated.payload or value_of(kind, first.payload) == value_of(kind, repeated.payload):
             return
-    raise Refused(f"the id {chosen_id(first)!r} was used for a proposal with other content. Use a new id.")
+    raise refused("id used", f"the id {chosen_id(first)!r} was used for a proposal with other content. Use a new id.")
 
 
 def _decision(reply: ClerkReply, ballot: Ballot, charter: Charter, kind: type[T]) -> Decision[T] | None:

@@ -58,8 +58,9 @@ async def test_old_and_new_voters_enact_the_same_records_under_both_clerks(serve
 
         async with released(server, "clerk"):
             assert await move("before") == 0
-            with pytest.raises(Refused, match="Upgrade the clerk"):
+            with pytest.raises(Refused, match="Upgrade the clerk") as raised:
                 await move("once", id="a")
+            assert raised.value.reason == "clerk too old"
 
         amended = replace(CHARTER, needed_for={"council.Other": 1})
         async with Node(server.url, agents=office(server.folder)), released(server) as (proposals, read):

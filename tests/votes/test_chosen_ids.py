@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from agentbus import Agent, rpc
-from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Refused, Unauthorized
+from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.testing import Simulation
 from agentbus.votes import ProposalOutcome, outcome_of, propose
 from agentbus.votes._ballots import Ballot, nonce_for
 from agentbus.votes._codec import NOT_ACCEPTED, ClerkReply, ClerkRequest, ProposalWithVotes
 from tests.votes.city import CHARTER, KEYS, WITHOUT_WEST, Undo, Use, cast, city, clerk, only_open
-from tests.votes.test_voting import NORTH, simulated
+from tests.votes.test_voting import NORTH, final_refusal, simulated
 
 
 @simulated
@@ -33,7 +33,7 @@ async def test_an_id_is_decided_once_across_restarts_and_charters(sim):
         assert await pay(charter) == first
         assert await outcome_of(hall, charter, Use, key=NORTH, id="pay/ü 1") == ProposalOutcome("accepted", first)
     for other in (Use(version=8), Undo(version=7)):
-        with pytest.raises(Refused, match="Use a new id"):
+        with final_refusal("id used", "Use a new id"):
             await propose(hall, WITHOUT_WEST, other, key=NORTH, id="pay/ü 1")
     assert (await pay(WITHOUT_WEST, KEYS["east"])).number == 2  # Each member has its own ids.
     await sim.sleep(1)
@@ -41,7 +41,7 @@ async def test_an_id_is_decided_once_across_restarts_and_charters(sim):
 
     await sim.stop("clerk")
     await sim.node("later", agents=[clerk(WITHOUT_WEST)])
-    with pytest.raises(Refused, match="first charter"):
+    with final_refusal("clerk lacks charter", "first charter"):
         await pay(WITHOUT_WEST)
 
 
@@ -52,7 +52,7 @@ async def test_an_id_stays_used_when_a_member_gets_a_new_key(sim):
     rotated = replace(CHARTER, members={**CHARTER.members, "north": KEYS["new"].public})
     await propose(hall, CHARTER, rotated, key=NORTH)
     await sim.restart("clerk")
-    with pytest.raises(Refused, match="earlier key"):
+    with final_refusal("earlier key"):
         await propose(hall, rotated, Use(version=7), key=KEYS["new"], id="pay")
     assert (await outcome_of(hall, rotated, Use, key=NORTH, id="pay")).decision.number == 0
 
@@ -69,7 +69,7 @@ async def test_an_id_that_was_not_accepted_stays_so(sim):
     await cast(hall, await only_open(hall), "east", yes=False)
     await sim.restart("clerk")
     assert await outcome() == ProposalOutcome("open")
-    with pytest.raises(Refused, match="other content"):
+    with final_refusal("id used", "other content"):
         await propose(hall, CHARTER, Use(version=2), key=NORTH, id="a")
     repeated = await propose(hall, CHARTER, Use(version=1), key=NORTH, id="a", deadline_s=3600)
     assert (repeated, repeated.reason) == (await waiting, "its deadline passed")
@@ -79,6 +79,15 @@ async def test_an_id_that_was_not_accepted_stays_so(sim):
     await sim.sleep(5)
     assert await propose(hall, CHARTER, Use(version=1), key=NORTH, id="a") == repeated
     assert await outcome() == ProposalOutcome("not accepted", repeated)
+
+
+@simulated
+async def test_a_repeated_id_waits_for_the_first_deadline(sim):
+    hall, _ = await city(sim, names=())
+    first = asyncio.create_task(propose(hall, CHARTER, Use(), key=NORTH, id="a", deadline_s=60))
+    await only_open(hall)
+    repeated = await propose(hall, CHARTER, Use(), key=NORTH, id="a", deadline_s=1)
+    assert (repeated, repeated.reason) == (await first, "its deadline passed")
 
 
 @pytest.mark.parametrize("chosen", [None, "pay"])

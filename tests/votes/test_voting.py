@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 from dataclasses import replace
 from hashlib import sha256
 
@@ -24,7 +25,8 @@ from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from agentbus.votes import Charter, Clerk, enacts, propose, verified_decision, votes
 from agentbus.votes._ballots import Ballot
-from agentbus.votes._codec import RECORD_TYPE, DecisionProof, ProposalWithVotes
+from agentbus.votes._client import ClerkClient
+from agentbus.votes._codec import RECORD_TYPE, ClerkRequest, DecisionProof, ProposalWithVotes
 from agentbus.wire.v1.votes_pb2 import SignedProposal
 from bench.votes import histories_of_twins
 from tests.votes.city import (
@@ -122,6 +124,37 @@ async def test_verified_decision_refuses_every_alteration(sim):
             verified_decision(content, charter, kind)
 
 
+@contextmanager
+def final_refusal(reason, match=None):
+    with pytest.raises(Refused, match=match) as raised:
+        yield
+    assert (raised.value.reason, raised.value.retryable) == (reason, False)
+
+
+@simulated
+async def test_a_refusal_that_passes_is_retryable_and_does_not_use_up_the_id(sim):
+    hall, _ = await city(sim)
+
+    async def pay(deadline_s=3600):
+        return await propose(hall, CHARTER, Use(version=1), key=NORTH, id="pay", deadline_s=deadline_s)
+
+    with pytest.raises(Refused) as expired:
+        await pay(1e-9)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("agentbus.votes._ballot_box.MAX_OPEN", 1)
+        await submit(hall, ballot(Use(version=200), hall.port.bus.clock_us() + 5_000_000))
+        with pytest.raises(Refused) as crowded:
+            await pay()
+        await sim.sleep(6)
+        assert (await pay()).number == 0
+    refusals = [(each.value.reason, each.value.retryable) for each in (expired, crowded)]
+    assert refusals == [("expired", True), ("too many", True)]
+    with final_refusal("too large"):
+        await submit(hall, ballot(SignedProposal(payload=bytes(300_000))))
+    with final_refusal("clerk too old"):
+        await ClerkClient(hall, CHARTER).ask(ClerkRequest())
+
+
 @simulated
 async def test_only_the_first_timely_vote_of_a_member_counts(sim):
     hall, _ = await city(sim, names=())
@@ -129,23 +162,25 @@ async def test_only_the_first_timely_vote_of_a_member_counts(sim):
     for _ in range(3):
         await cast(hall, proposed, "north")
     await cast(hall, proposed, "east", yes=False)
-    with pytest.raises(Refused, match="first vote counts"):
+    with final_refusal("already voted", "first vote counts"):
         await cast(hall, proposed, "east")
+    with final_refusal("no proposal"):
+        await cast(hall, ballot(Use(version=2)), "east")
     with pytest.raises(Unauthorized, match="not a member"):
         await cast(hall, proposed, "new")
     await cast(hall, proposed, "south", yes=False)
     await sim.restart("clerk")
     await submit(hall, proposed)  # Submitting it again does not erase the no votes.
-    with pytest.raises(Refused, match="too late"):
+    with final_refusal("too late", "too late"):
         await cast(hall, proposed, "west")
     alone = await submit(hall, ballot(Undo(version=1)))
     for _ in range(2):  # A vote that has counted is not late if its sender repeats it.
         await cast(hall, alone, "east")
-    with pytest.raises(Refused, match="accepted as decision 0"):
+    with final_refusal("too late", "accepted as decision 0"):
         await cast(hall, alone, "west")
     short = await submit(hall, ballot(Undo(), hall.port.bus.clock_us() + 5_000_000))
     await sim.sleep(6)
-    with pytest.raises(Refused, match="deadline"):
+    with final_refusal("too late", "deadline"):
         await cast(hall, short, "west")
 
 

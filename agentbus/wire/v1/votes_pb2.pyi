@@ -143,7 +143,7 @@ class ClerkRequest(_message.Message):
     def __init__(self, log: _Optional[bytes] = ..., propose: _Optional[_Union[SignedProposal, _Mapping]] = ..., cast: _Optional[_Union[ClerkRequest.Cast, _Mapping]] = ..., outcome: _Optional[str] = ..., read: _Optional[int] = ..., list_open: _Optional[_Union[ClerkRequest.ListOpen, _Mapping]] = ..., show: _Optional[str] = ..., propose_once: _Optional[_Union[SignedProposal, _Mapping]] = ..., find_first: _Optional[_Union[SignedProposal, _Mapping]] = ...) -> None: ...
 
 class ClerkReply(_message.Message):
-    __slots__ = ("unavailable", "state", "reason", "refused", "unauthorized", "records", "proposals", "open", "more", "log_size", "checkpoint", "charter")
+    __slots__ = ("unavailable", "state", "reason", "refused", "unauthorized", "records", "proposals", "open", "more", "log_size", "checkpoint", "charter", "refusal")
     UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
@@ -156,6 +156,7 @@ class ClerkReply(_message.Message):
     LOG_SIZE_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     CHARTER_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
     unavailable: str
     state: ProposalState
     reason: str
@@ -168,7 +169,8 @@ class ClerkReply(_message.Message):
     log_size: int
     checkpoint: bytes
     charter: bytes
-    def __init__(self, unavailable: _Optional[str] = ..., state: _Optional[_Union[ProposalState, str]] = ..., reason: _Optional[str] = ..., refused: bool = ..., unauthorized: bool = ..., records: _Optional[_Iterable[_Union[DecisionProof, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ProposalWithVotes, _Mapping]]] = ..., open: _Optional[_Iterable[str]] = ..., more: bool = ..., log_size: _Optional[int] = ..., checkpoint: _Optional[bytes] = ..., charter: _Optional[bytes] = ...) -> None: ...
+    refusal: str
+    def __init__(self, unavailable: _Optional[str] = ..., state: _Optional[_Union[ProposalState, str]] = ..., reason: _Optional[str] = ..., refused: bool = ..., unauthorized: bool = ..., records: _Optional[_Iterable[_Union[DecisionProof, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ProposalWithVotes, _Mapping]]] = ..., open: _Optional[_Iterable[str]] = ..., more: bool = ..., log_size: _Optional[int] = ..., checkpoint: _Optional[bytes] = ..., charter: _Optional[bytes] = ..., refusal: _Optional[str] = ...) -> None: ...
 
 class ClerkChanged(_message.Message):
     __slots__ = ()
