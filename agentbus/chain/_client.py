@@ -208,6 +208,9 @@ class Chain:
     async def _send(self, call: dict[str, Any], *, wait: bool = True) -> Any:
         """Run a transaction, and return its receipt. Without `wait`, return as soon as the chain has received it."""
         transaction = next((each for each in self._pending if each.call == call and not each.awaited), None)
+        if transaction is not None and transaction.refusal is not None and await self._receipt(transaction) is None:
+            self._forget(transaction)  # The chain has dropped it, so the call starts again with the current fees.
+            transaction = None
         try:
             if transaction is None:
                 fields = await self._prepare(call)
@@ -255,14 +258,22 @@ class Chain:
 
     async def _number(self, call: dict[str, Any], fields: dict[str, Any]) -> SignedTransaction:
         """Sign a transaction with the first free nonce. The key must be locked."""
-        await self._advance_abandoned(inf, at_once=True)
-        nonce = await self._rpc.ask(self._eth.get_transaction_count(self.address, "pending"))
+        if not all(each.awaited for each in self._pending):
+            await self._restore_abandoned(await self._next_nonce())
+        nonce = await self._next_nonce()
         while any(each.fields["nonce"] == nonce for each in self._pending):
             nonce += 1
         transaction = SignedTransaction(call, {**fields, "nonce": nonce}, self.max_fee_factor * _price(fields))
         self._sign(transaction)
         self._pending.append(transaction)
         return transaction
+
+    async def _next_nonce(self) -> int:
+        return await self._rpc.ask(self._eth.get_transaction_count(self.address, "pending"))
+
+    def _forget(self, transaction: SignedTransaction) -> None:
+        if not transaction.awaited and transaction in self._pending:
+            self._pending.remove(transaction)
 
     def _sign(self, transaction: SignedTransaction) -> None:
         transaction.raw, transaction.signed_s = self._key.sign_transaction(transaction.fields), monotonic()
@@ -284,32 +295,43 @@ class Chain:
                 await self._advance_abandoned(transaction.fields["nonce"])
             except ChainFailed as error:
                 why, transaction.refusal = str(error), None
-            if transaction.refusal is not None and (first or now() >= deadline):
+            if transaction.refusal is not None and first:  # After an earlier attempt, other nodes may have it.
                 self._pending.remove(transaction)
                 raise transaction.refusal
             if now() >= deadline:
                 raise ChainUnavailable(
                     f"transaction 0x{bytes(transaction.hashes[-1]).hex()} was not confirmed within {self.timeout_s:g} "
-                    f"s: {why}. It may still run, and is sent again before the next transaction"
+                    f"s: {transaction.refusal or why}. It may still run, and is sent again before the next transaction"
                 )
             await asyncio.sleep(backoff_s(next(steps), 0.05, 1.0))
         return None
 
-    async def _advance_abandoned(self, below: float, *, at_once: bool = False) -> None:
+    async def _restore_abandoned(self, next_nonce: int) -> None:
+        """Send the abandoned transactions that the chain lacks. A refused transaction gives its nonce to the next."""
+        for earlier in list(self._pending):
+            missing = not earlier.received or earlier.refusal is not None or earlier.fields["nonce"] >= next_nonce
+            if missing and not earlier.awaited:
+                earlier.resend_s = -inf
+                if await self._advance(earlier) is not None or earlier.refusal is not None:
+                    self._forget(earlier)
+
+    async def _advance_abandoned(self, below: int) -> None:
         """Send the transactions again whose senders have stopped waiting, because they hold up all later nonces."""
         for earlier in list(self._pending):
-            if not earlier.awaited and earlier.fields["nonce"] < below and not (at_once and earlier.received):
-                earlier.resend_s = -inf if at_once else earlier.resend_s
-                ended = await self._advance(earlier) is not None or earlier.refusal is not None
-                if ended and not earlier.awaited and earlier in self._pending:
-                    self._pending.remove(earlier)
+            if not earlier.awaited and earlier.fields["nonce"] < below and await self._advance(earlier) is not None:
+                self._forget(earlier)
 
-    async def _advance(self, transaction: SignedTransaction) -> Any:
-        """Return a transaction's receipt. If there is none, send the transaction when that is due."""
+    async def _receipt(self, transaction: SignedTransaction) -> Any:
         for each in reversed(transaction.hashes if transaction.offered else []):
             if (receipt := await self._rpc.find(self._eth.get_transaction_receipt(each))) is not None:
                 transaction.received, transaction.refusal = True, None
                 return receipt
+        return None
+
+    async def _advance(self, transaction: SignedTransaction) -> Any:
+        """Return a transaction's receipt. If there is none, send the transaction when that is due."""
+        if (receipt := await self._receipt(transaction)) is not None:
+            return receipt
         if monotonic() >= transaction.resend_s:
             transaction.offered, transaction.resend_s = True, monotonic() + RESEND_S
             if transaction.received and monotonic() >= transaction.signed_s + STUCK_S:

@@ -11,15 +11,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, UnknownTab, said
 from ..hire._refusals import refused
 from ..hire._seller import LAPSE_S
-from ._payment_channels import RELEASE_GAS, TabsContract
+from ._payment_channels import RELEASE_GAS, ChannelState, TabsContract
 from ._signed_totals import SignedTotals, TabRecord
 
 # pyright: reportPrivateUsage=false
@@ -28,6 +28,8 @@ ORPHAN_S = 60.0
 """Seconds for which the buyer of an orphan is asked to pay, before the tab is settled."""
 WATCH_S = 3600.0
 """Seconds for which the seller searches the chain for a recorded tab, because its transaction may be late."""
+FINAL_S = 900.0
+"""Seconds for which a settled tab is kept and checked again, because a reorganization may undo its settlement."""
 STOP_S = 2.5
 """Seconds for which a seller that stops waits for blocks. Its transactions also run without the seller."""
 AT_ONCE = 32
@@ -144,23 +146,55 @@ class Settlement:
         if not state.expiry and record is not None and (age_s := time.time() - record.created) < WATCH_S:
             self._next_search[name] = time.time() + age_s / 10
             return
+        if record is not None and record.settled:
+            if not await self._is_undone(state, total):
+                await self._retire(name, record.settled)
+                return
+            ctx.log.warning("a reorganization has undone a settlement, so it is repeated", tab=f"0x{name.hex()}")
         if total > state.amount:
             ctx.log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
         elif total > state.collected:
-            await contract.collect(name, total, signature, wait=wait)
+            async with self._unless(name, lambda later: later.collected >= total):
+                await contract.collect(name, total, signature, wait=wait)
         if not release:
             return
         if state.seller == contract.chain.address and state.amount > max(total, state.collected):
-            await self._release(ctx, name, state.buyer, wait=wait)
+            async with self._unless(name, _is_empty):
+                await self._release(ctx, name, state.buyer, wait=wait)
         if stop_at is None or await self._is_empty_by(name, stop_at):
+            await self._retire(name, time.time() if state.expiry else 0.0)
+
+    @asynccontextmanager
+    async def _unless(self, name: bytes, done: Callable[[ChannelState], bool]) -> AsyncGenerator[None]:
+        """Ignore a failed transaction if its work is done, as by a transaction that an earlier process has sent."""
+        try:
+            yield
+        except ChainFailed:
+            if not done(await self._contract.state(name)):
+                raise
+
+    async def _is_undone(self, state: ChannelState, total: int) -> bool:
+        """Return whether a settled tab needs a transaction again. A buyer with code gets no second release."""
+        chain = self._contract.chain
+        if state.seller != chain.address or _is_empty(state):
+            return False
+        return total > state.collected or not await chain._code(state.buyer)
+
+    async def _retire(self, name: bytes, settled: float) -> None:
+        """Delete a settled tab if the settlement is final. Until then, check it at growing intervals."""
+        record, now = self.folder.record(name), time.time()
+        if record is None or now >= settled + FINAL_S:
             self.folder.remove(name)
+            return
+        self._next_search[name] = min(now + (now - settled) / 2, settled + FINAL_S)
+        if record.settled != settled:
+            await asyncio.to_thread(self.folder.write_record, name, replace(record, settled=settled))
 
     async def _is_empty_by(self, name: bytes, deadline: float) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout_at(deadline):
                 while True:
-                    state = await self._contract.state(name, confirmed=True)
-                    if state.expiry and state.amount == state.collected:
+                    if _is_empty(await self._contract.state(name, confirmed=True)):
                         return True
                     await asyncio.sleep(0.25)
         return False
@@ -176,3 +210,7 @@ class Settlement:
             raise
         except ChainFailed as error:
             ctx.log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=said(error))
+
+
+def _is_empty(state: ChannelState) -> bool:
+    return bool(state.expiry) and state.amount == state.collected

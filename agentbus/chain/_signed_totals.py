@@ -1,8 +1,8 @@
 """The seller's folder with a record and the newest signed total of each tab.
 
-A tab has a record from before the buyer locks coins until its settlement. From its acceptance on, the process that
-serves the tab holds a lock file. A tab whose lock is free has lost its process, so any process of the seller may take
-totals for it, and settle it. Earlier releases wrote no records.
+A tab has a record from before the buyer locks coins until its settlement is final. From its acceptance on, the process
+that serves the tab holds a lock file. A tab whose lock is free has lost its process, so any process of the seller may
+take totals for it, and settle it. Earlier releases wrote no records.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ class TabRecord:
         wei: The most that the buyer may sign. It is 0 until the seller has accepted the tab.
         until: The end of work on an accepted tab.
         closed: Whether the rest may be released. No higher total is acknowledged after that.
+        settled: When the chain showed the tab as settled, or 0.
     """
 
     id: str
@@ -35,6 +36,7 @@ class TabRecord:
     wei: int = 0
     until: float = 0.0
     closed: bool = False
+    settled: float = 0.0
 
 
 class SignedTotals:

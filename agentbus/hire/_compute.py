@@ -17,10 +17,13 @@ from ..errors import (
     AgentBusError,
     AllFailed,
     BudgetExceeded,
+    Busy,
     ChainFailed,
     ConfigurationError,
     EscrowRefused,
     HandlerFailed,
+    NoResponders,
+    NotConnected,
     PayloadTooLarge,
     Refused,
     SchemaMismatch,
@@ -38,6 +41,8 @@ from ._payments import Payments
 from ._sandbox import FEATURES, FUEL, MEMORY, Outcome
 
 MAX_CHUNK = 32 << 20
+ABSENT_S = 60.0
+"""Seconds for which a provider that is restarting or unreachable is tried again, before its failures count."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,6 +204,16 @@ def _is_final(error: AgentBusError) -> bool:
     return isinstance(error, ConfigurationError | ChainFailed)
 
 
+def _is_expiry(error: AgentBusError) -> bool:
+    return isinstance(error, Refused) and error.reason == "expired"
+
+
+def _is_interruption(error: AgentBusError) -> bool:
+    """Whether an error may come from a restart of the provider, a lost connection or the end of a tab."""
+    stopped = isinstance(error, HandlerFailed) and error.error_type == "Cancelled"
+    return stopped or isinstance(error, NoResponders | NotConnected | Busy) or _is_expiry(error)
+
+
 async def _offers(speaker: Node | Context, names: list[str] | None) -> list[Listing]:
     if names is None:
         return await listings(speaker, RunChunk)
@@ -253,6 +268,7 @@ class _JobRunner:
         self._unfunded = Counter[str]()  # the failures in a row to open a provider's tab
         self._paused: dict[str, float] = {}  # until when a provider that has failed gets no work
         self._errors: dict[str, AgentBusError] = {}
+        self._absent: dict[str, float] = {}  # the first interruption since a provider's last result
 
     async def run(self) -> None:
         try:
@@ -307,12 +323,22 @@ class _JobRunner:
             task.result()
         except AgentBusError as error:
             self._errors[name] = error
+            if self._wait_for_return(name, error):
+                return
             self._unfunded[name] += 1
             self._paused[name] = self._loop.time() + backoff_s(self._unfunded[name] - 1, 1.0, 5.0)
             if _is_final(error) or self._unfunded[name] > STRIKES:
                 self._job.active.pop(name, None)
         else:
             del self._unfunded[name]
+
+    def _wait_for_return(self, name: str, error: AgentBusError) -> bool:
+        """Pause a provider after an interruption. Returns False for other errors, and when the absence is too long."""
+        now = self._loop.time()
+        if not _is_interruption(error) or (absent_s := now - self._absent.setdefault(name, now)) >= ABSENT_S:
+            return False
+        self._paused[name] = now + min(max(0.2, absent_s), 5.0)
+        return True
 
     async def _run(self, name: str, index: int) -> Outcome:
         tab = await self._tabs.tab(name)
@@ -329,11 +355,13 @@ class _JobRunner:
             outcome = task.result()
         except AgentBusError as error:
             self._errors[name] = error
-            failures = job.failed(name, final=_is_final(error))
-            expired = isinstance(error, Refused) and error.reason == "expired"
-            self._tabs.run_ended(name, retire=expired or name not in job.active)
-            self._paused[name] = now + backoff_s(failures - 1, 0.2, 5.0)
+            if self._wait_for_return(name, error):
+                job.interrupted(name)
+            else:
+                self._paused[name] = now + backoff_s(job.failed(name, final=_is_final(error)) - 1, 0.2, 5.0)
+            self._tabs.run_ended(name, retire=_is_expiry(error) or name not in job.active)
             return
+        self._absent.pop(name, None)
         self._errors.pop(name, None)
         index = job.finished(name, outcome, now, doubtful=bool(outcome.trap))
         for cheat in job.cheats:
@@ -368,7 +396,8 @@ class _JobRunner:
             f"{problem} chunk {index} ({'; '.join(reasons)}). Correct the cause, or start more providers",
             failures=errors,
         )
-        failure.retryable = not errors or not all(map(_is_final, errors.values()))
+        repriced = any(isinstance(error, Refused) and error.reason == "new price" for error in errors.values())
+        failure.retryable = repriced or not errors or not all(map(_is_final, errors.values()))
         return failure
 
     def _exceeded(self) -> BudgetExceeded:

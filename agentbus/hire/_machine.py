@@ -103,6 +103,7 @@ class CheckedJob(Generic[V]):
         self._started = 0
         self._busy: dict[str, tuple[int, float]] = {}
         self._streaks: dict[str, list[int]] = {name: [] for name in prices}  # the chunks that it failed in a row
+        self._absent: set[str] = set()
         self._durations: list[float] = []
 
     @property
@@ -165,7 +166,8 @@ class CheckedJob(Generic[V]):
         )
 
     def _overdue(self, provider: str) -> bool:
-        return provider in self._busy and self.chunks[self._busy[provider][0]].running[provider]
+        late = provider in self._busy and self.chunks[self._busy[provider][0]].running[provider]
+        return late or provider in self._absent
 
     def hopeless(self) -> int | None:
         """Return a chunk that no remaining provider can complete, or None."""
@@ -190,6 +192,12 @@ class CheckedJob(Generic[V]):
                 self.chunks[index].running[provider] = True
         return min((began + allowed_s for _, began in self._busy.values() if now < began + allowed_s), default=None)
 
+    def interrupted(self, provider: str) -> None:
+        """End a run that a restart or a lost connection has ended. It counts against neither provider nor chunk."""
+        self._end_run(provider)
+        self.spent -= self._prices[provider]
+        self._absent.add(provider)
+
     def failed(self, provider: str, *, final: bool = False) -> int:
         """End a run without a result, and return the provider's failures in a row. `final` excludes the provider."""
         index, _ = self._end_run(provider)
@@ -205,6 +213,7 @@ class CheckedJob(Generic[V]):
         """End a run with its result, and return the chunk's index. A `doubtful` result is always checked."""
         index, began = self._end_run(provider)
         self.runs += 1
+        self._absent.discard(provider)
         if provider in self.cheats:
             return index
         insort(self._durations, now - began)

@@ -17,8 +17,8 @@ GAS = 600_000
 
 class LocalChain:
     """Attributes:
-    faults: Maps a method to what happens to its next requests: "request lost", "answer lost", "forgotten" or
-        "rate limit".
+    faults: Maps a method to what happens to its next requests: "request lost", "answer lost", "forgotten",
+        "refused" or "rate limit".
     away: Whether every request gets the HTTP status 503.
     sent: The signed transactions that have arrived.
     log_span: The most blocks in one search for events.
@@ -86,6 +86,8 @@ class LocalChain:
             return {"status": 429}
         if method == "eth_sendRawTransaction":
             self.sent.append(params[0])
+        if fault == "refused":
+            return {"error": {"code": -32003, "message": "max fee per gas less than block base fee"}}
         if fault in ("request lost", "forgotten"):
             return None if fault == "request lost" else {"result": "0x" + "00" * 32}
         if method == "eth_getLogs" and int(params[0]["toBlock"], 16) - int(params[0]["fromBlock"], 16) >= self.log_span:

@@ -70,6 +70,23 @@ async def test_a_stuck_transaction_gets_higher_fees_up_to_the_maximum(evm, tmp_p
     assert [round(cap / caps[0], 2) for cap in caps] == [1, 1.25, 1.56, 1.95, 1.95, 1.95]
 
 
+@pytest.mark.parametrize(("then", "faults"), [("anchor", []), ("tabs", ["refused"])])
+async def test_a_transaction_that_the_chain_drops_is_unknown_and_frees_its_nonce(
+    evm, tmp_path, monkeypatch, then, faults
+):
+    monkeypatch.setattr(_client, "RESEND_S", 0.0)
+    chain = evm.client(tmp_path / "key", timeout_s=0.001)
+    evm.faults[SEND] = ["refused", "forgotten", "refused", *faults]
+    with pytest.raises(ChainFailed, match="base fee") as refused:
+        await chain.deploy("anchor")
+    assert not refused.value.retryable
+    with pytest.raises(ChainUnavailable, match=r"base fee\. It may still run"):
+        await chain.deploy("anchor")
+    chain.timeout_s = 60
+    await DeployedContract(chain, then, await chain.deploy(then)).check()
+    assert evm.web3.eth.get_transaction_count(chain.address) == 1
+
+
 async def test_a_transaction_waits_for_its_confirmations(evm, tmp_path):
     deploying = asyncio.create_task(evm.client(tmp_path / "key", confirmations=2).deploy("anchor"))
     evm.faults["eth_blockNumber"] = polls = [None, None]

@@ -85,6 +85,7 @@ class Market:
 async def market(evm, tmp_path, monkeypatch):
     monkeypatch.setattr(_seller, "STOP_WAIT_S", 30.0)
     monkeypatch.setattr(_settlement, "STOP_S", 30.0)
+    monkeypatch.setattr(_settlement, "FINAL_S", 0.0)
     buyer, seller = evm.client(tmp_path / "buyer"), evm.client(tmp_path / "seller")
     address = await seller.deploy("tabs")
     evm.sent.clear()
@@ -154,6 +155,37 @@ async def test_a_total_survives_a_full_disk_and_an_unavailable_chain(evm, market
         await seller.recover()
         await settled(evm, market, 3)
     assert await market.tabs() == [(10, 10)]
+
+
+@pytest.mark.slow
+async def test_a_settlement_that_a_reorganization_undoes_is_repeated(evm, market, url, monkeypatch):
+    monkeypatch.setattr(_settlement, "FINAL_S", 900.0)
+    async with market.lender(url), market.tab(url, 4):
+        before = evm.tester.take_snapshot()
+    assert await market.tabs() == [(40, 40)]
+    evm.tester.revert_to_snapshot(before)
+    assert await market.tabs() == [(1000, 0)]
+    async with market.lender(url):
+        await until(lambda: len(evm.sent) == 5)
+    assert (await market.tabs(), market.files()) == ([(40, 40)], [".json", ".lock", ".tab"])
+    monkeypatch.setattr(_settlement, "FINAL_S", 0.0)
+    async with market.lender(url):
+        await until(lambda: not market.files())
+
+
+async def test_a_transaction_that_an_earlier_process_has_sent_is_no_failure(evm, market, url, monkeypatch):
+    send, errors = TabsContract.send, []
+
+    async def twice(*arguments, **options):
+        await send(*arguments, **options)
+        await send(*arguments, **options)
+
+    monkeypatch.setattr(_settlement, "said", errors.append)
+    async with market.lender(url):
+        async with market.tab(url, 4):
+            monkeypatch.setattr(TabsContract, "send", twice)
+        await settled(evm, market, 3)
+    assert (await market.tabs(), errors) == ([(40, 40)], [])
 
 
 async def test_the_seller_needs_time_and_coins_to_settle_all_its_tabs(evm, market, monkeypatch):

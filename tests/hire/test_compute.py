@@ -1,18 +1,22 @@
 """`compute` with providers on a memory broker."""
 
 import asyncio
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
 
 import pytest
 
 from agentbus import Node
 from agentbus.errors import AllFailed, BudgetExceeded, ConfigurationError, EscrowRefused, Refused, TooFewReplies
-from agentbus.hire import compute, run_wasm
+from agentbus.hire import EscrowPayments, Outcome, _compute, compute, listings, run_wasm
+from agentbus.hire._codec import RunChunk
+from agentbus.hire._job_tabs import JobTabs
+from agentbus.hire._machine import CheckedJob
 from agentbus.hire._refusals import refused
 from agentbus.market import EscrowClient, EscrowLedger
+from agentbus.testing import Simulation
 
-from .market import ECHO, RANDOM, InlineProvider, RealProvider, fund, program
+from .market import ECHO, RANDOM, InlineProvider, RealProvider, fund, market, program
 
 CHUNKS = [b"chunk %d" % number for number in range(60)]
 
@@ -112,7 +116,7 @@ async def test_a_provider_is_dropped_only_for_a_refusal_that_does_not_pass(runni
         else:
             with pytest.raises(AllFailed) as failed:
                 await run(node, address, [b"a"], limit=20)
-            assert (failed.value.failures["p0"].reason, failed.value.retryable) == (reason, False)
+            assert (failed.value.failures["p0"].reason, failed.value.retryable) == (reason, reason == "new price")
 
 
 @pytest.mark.slow
@@ -186,3 +190,61 @@ async def test_a_cancelled_job_frees_its_providers(running):
         await asyncio.wait([first])
         assert (await run(node, address, [b"next"], limit=1000, timeout_s=20)).results == [b"next"]
         assert await EscrowClient(node).balance("buyer") == 10**6 - 20
+
+
+@pytest.mark.parametrize(
+    "reason", ["expired", "unpaid", "too large", "new price", "terms", "settled", "no tab", "left"]
+)
+async def test_a_tab_that_locks_funds_is_opened_again_only_after_a_refusal_that_passes(running, monkeypatch, reason):
+    monkeypatch.setattr(_compute, "backoff_s", lambda *_: 0.0)
+    attempts = []
+
+    class Locking(EscrowPayments):
+        locks_funds = True
+
+        async def open(self, speaker, tab):
+            attempts.append(tab.seller)
+            if attempts.count("p0") == 1 and tab.seller == "p0":
+                raise refused(reason, "no")
+            return await super().open(speaker, tab)
+
+    async with running(InlineProvider(), InlineProvider()) as (node, address, run):
+        with nullcontext() if reason in ("expired", "unpaid") else pytest.raises(AllFailed):
+            assert (await run(node, address, [b"a"], limit=20, payments=Locking())).results == [b"a"]
+    assert attempts.count("p0") == (2 if reason in ("expired", "unpaid") else 1)
+
+
+@pytest.mark.parametrize("locks", [False, True])
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_job_waits_a_minute_for_a_provider_that_restarts(locks, returns):
+    class Copier(RealProvider):
+        async def _program(self, address, ctx):
+            return b""
+
+        async def execute(self, program, chunk, fuel, memory, ctx):
+            await asyncio.sleep(1)
+            return Outcome(chunk)
+
+    class Method(EscrowPayments):
+        locks_funds = locks
+
+    async def scenario(sim):
+        _, buyer = await market(sim)
+        for name in ("p", "q"):
+            await sim.node(f"{name}-host", agents={name: Copier(10)})
+        offers = {each.agent: each for each in await listings(buyer, RunChunk)}
+        job = CheckedJob(20, {"p": 10, "q": 10}, 800, {}, adaptive=False, random=sim.rng.random)
+        tabs = JobTabs(buyer, offers, 20, 800, Method())
+        running = asyncio.create_task(_compute._JobRunner(job, tabs, RunChunk(fuel=1, memory=1), CHUNKS, 300).run())
+        await sim.sleep(3.5)
+        await sim.stop("p-host")
+        await sim.sleep(50)
+        assert not running.done()
+        if returns:
+            await sim.node("again", agents={"p": Copier(10)})
+        with nullcontext() if returns else pytest.raises(AllFailed, match="no second provider"):
+            await running
+        await tabs.close()
+        assert not returns or ([chunk.result.output for chunk in job.chunks], tabs.paid) == (CHUNKS[:20], 400)
+
+    Simulation(seed=1).run(scenario)

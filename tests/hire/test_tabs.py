@@ -1,6 +1,7 @@
 """Priced behaviors and tabs, in virtual time."""
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import wraps
 
@@ -8,6 +9,7 @@ import pytest
 
 from agentbus import Agent, Refused, on, on_start, rpc
 from agentbus.errors import (
+    TAB_REASONS,
     AgentBusError,
     AgentStopped,
     BudgetExceeded,
@@ -19,6 +21,7 @@ from agentbus.errors import (
     SchemaMismatch,
 )
 from agentbus.hire import EscrowPayments, Payment, hire, listings, priced
+from agentbus.hire._refusals import refused
 from agentbus.market import EscrowClient, audit
 from agentbus.testing import Simulation
 
@@ -371,6 +374,38 @@ async def test_a_tab_that_expires_during_a_call_is_replaced(sim):
             await tab.request(Word(), Word)
         await tab.request(Word(), Word)
     assert (raised.value.reason, raised.value.retryable, tab.paid) == ("expired", True, 100)
+
+
+@simulated
+async def test_only_a_payment_is_repeated_and_only_after_a_refusal_that_passes(sim):
+    calls, refusals = [], []
+
+    class Refusing(WithAccount):
+        @rpc(Word, Word)
+        @priced(call=10, credit=1000)
+        async def echo(self, word, ctx):
+            calls.append(word.text)
+            if word.text:
+                raise refused(word.text, "no")
+            return word
+
+    class RefusedOnce(EscrowPayments):
+        async def pay(self, speaker, tab, previous, total):
+            if refusals:
+                raise refused(refusals.pop(), "no")
+            return await super().pay(speaker, tab, previous, total)
+
+    _, buyer = await market(sim, Refusing())
+    for reason in TAB_REASONS.values():
+        passes = reason in ("expired", "unpaid")
+        refusals.append(reason)
+        with nullcontext() if passes else pytest.raises(Refused):
+            async with hire(buyer, await offer(buyer, Word), limit=100, payments=RefusedOnce()) as tab:
+                with pytest.raises(Refused) as raised:
+                    await tab.request(Word(text=reason), Word)
+                await tab.request(Word(), Word)
+        assert (raised.value.reason, raised.value.retryable, calls.count(reason)) == (reason, passes, 1)
+        assert (tab.paid, tab.unconfirmed) == ((10, 0) if passes else (0, 10))
 
 
 def test_priced_refuses_wrong_uses():
