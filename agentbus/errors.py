@@ -625,7 +625,16 @@ class ChainFailed(AgentBusError):
 
     Remedy:
         The error message names the cause. If coins are missing, send coins to the address in the error message.
+
+    Attributes:
+        results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
+        unchecked: For `agentbus.hire.compute`, the results that only one provider has delivered, by the chunk's index.
     """
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*args)
+        self.results: dict[int, bytes] = {}
+        self.unchecked: dict[int, bytes] = {}
 
 
 class ChainUnavailable(ChainFailed):
@@ -808,6 +817,7 @@ TAB_REASONS: Mapping[str, str] = {
     "TabMissing": "no tab",
     "TabExpired": "expired",
     "TabUnpaid": "unpaid",
+    "TabCrowded": "crowded",
     "TabTooLarge": "too large",
     "TabNewPrice": "new price",
     "TabBadTerms": "terms",

@@ -287,6 +287,8 @@ class Chain:
             why, first = "the fee may be too low, or the chain makes no blocks", not transaction.offered
             try:
                 receipt = await self._advance(transaction)
+                if first and transaction.refusal is not None and await self._is_underpriced(transaction):
+                    first, transaction.signed_s, transaction.resend_s = False, -inf, -inf  # It is stuck already.
                 if transaction.received and not wait:
                     break
                 if receipt is not None and await self._confirmed_block() >= receipt["blockNumber"]:
@@ -334,11 +336,14 @@ class Chain:
             return receipt
         if monotonic() >= transaction.resend_s:
             transaction.offered, transaction.resend_s = True, monotonic() + RESEND_S
-            if transaction.received and monotonic() >= transaction.signed_s + STUCK_S:
+            if (transaction.received or transaction.refusal) and monotonic() >= transaction.signed_s + STUCK_S:
                 await self._raise_fee(transaction)
             transaction.refusal = await self._offer(transaction)
             transaction.received = transaction.received or transaction.refusal is None
         return None
+
+    async def _is_underpriced(self, transaction: SignedTransaction) -> bool:
+        return await self._rpc.ask(self._eth.gas_price) > _price(transaction.fields)
 
     async def _raise_fee(self, transaction: SignedTransaction) -> None:
         """Sign a version with the current fees, or with a quarter more than before if that is higher."""

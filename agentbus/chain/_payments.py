@@ -9,7 +9,7 @@ from collections.abc import Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
-from math import ceil
+from math import ceil, inf
 from pathlib import Path
 
 from .._backoff import backoff_s
@@ -30,6 +30,10 @@ MARGIN_S = (120.0, 3600.0)
 """The seller reserves a quarter of a tab's remaining time for collecting, within these limits."""
 SETTLE_S = 30.0
 """Seconds that the seller reserves in addition for each of its other tabs, in case blocks are full."""
+LOCK_S = 15.0
+"""Seconds of a tab's lifetime that the seller expects to pass before it can accept the tab."""
+OFFER_S = 60.0
+"""Seconds for which a tab counts as open although its buyer has not locked coins yet."""
 SETTLE_GAS = 200_000
 """The gas that the seller must be able to pay for each tab."""
 LAG_S = 5.0
@@ -161,12 +165,17 @@ class ChainPayments:
                 return
         raise refused("terms", f"{tab.seller!r} is paid on {tab.payee.ledger!r}. Hire it with ChainPayments")
 
-    def _check_time(self, left_s: float) -> float:
+    def _check_time(self, left_s: float, others: int, lock_s: float = 0.0) -> float:
         """Return the seconds that the seller needs to collect. Raises `Refused` if a tab has no more than that."""
-        least_s = self._reserve_s + SETTLE_S * len(self._tabs.served)
+        alone_s = lock_s + self._reserve_s
+        least_s = alone_s + SETTLE_S * others
+        text = f"the tab expires in {max(0, left_s):.0f} s, but the seller needs"
+        remedy = "lasts_s of the buyer's ChainPayments"
+        if left_s <= alone_s:
+            raise refused("terms", f"{text} {alone_s:g} s to collect. Raise {remedy}")
         if left_s <= least_s:
-            text = f"the tab expires in {max(0, left_s):.0f} s, but the seller needs {least_s:g} s to collect"
-            raise refused("terms", f"{text}. Raise lasts_s of the buyer's ChainPayments")
+            text += f" {least_s:g} s to collect, because it has {others} other tabs"
+            raise refused("crowded", f"{text}. Try again later, or raise {remedy}")
         return least_s
 
     @contextmanager
@@ -181,11 +190,19 @@ class ChainPayments:
 
     async def _record(self, ctx: Context, tab: TabTerms, lasts_s: int | None) -> None:
         self._check_payer(tab)
+        name = self._name(tab)
         with self._own_failures(ctx, tab):
             if lasts_s is not None:
-                self._check_time(lasts_s)
-                await self._chain._check_gas(SETTLE_GAS * (len(self._tabs.served) + 1))
-            await asyncio.to_thread(self._tabs.folder.write_record, self._name(tab), _new_record(tab))
+                recent = sum(time.monotonic() < at + OFFER_S for at in self._tabs.offered.values())
+                self._check_time(lasts_s, len(self._tabs.served) + recent, LOCK_S)
+                self._tabs.offered[name] = time.monotonic()
+            try:
+                if lasts_s is not None:
+                    await self._chain._check_gas(SETTLE_GAS * (len(self._tabs.served) + 1))
+                await asyncio.to_thread(self._tabs.folder.write_record, name, _new_record(tab))
+            except BaseException:
+                self._tabs.offered.pop(name, None)
+                raise
 
     async def accept(self, ctx: Context, tab: TabTerms) -> float:
         """See `Payments.accept`. It checks the tab's seller, amount and expiry on the chain."""
@@ -199,15 +216,17 @@ class ChainPayments:
                 record = folder.record(name) or _new_record(tab)
                 if record.closed:
                     raise UnknownTab("the tab is closed. Open a new tab")
-                work_s = await self._working_time(name, wei := tab.limit * self._tick_wei)
-                await asyncio.to_thread(folder.write_record, name, replace(record, wei=wei, until=time.time() + work_s))
+                work_s, until = await self._working_time(name, wei := tab.limit * self._tick_wei)
+                await asyncio.to_thread(folder.write_record, name, replace(record, wei=wei, until=until))
             except BaseException:
                 folder.unclaim(name)
                 raise
-        self._tabs.served.add(name)
+        self._tabs.served[name] = until
+        self._tabs.offered.pop(name, None)
         return work_s
 
-    async def _working_time(self, name: bytes, wei: int) -> float:
+    async def _working_time(self, name: bytes, wei: int) -> tuple[float, float]:
+        """Check a tab on the chain. Return the seconds of work, and the time at which they end."""
         state = await self._confirmed_state(name)
         if state.seller != self._key.address:
             raise refused("terms", f"the contract has no such tab for the seller {self._key.address}. Open a new tab")
@@ -216,7 +235,8 @@ class ChainPayments:
                 "terms", f"the tab holds {state.amount - state.collected} wei, not {wei}. Lock the whole limit"
             )
         left_s = state.expiry - await self._chain._now()
-        return left_s - max(self._check_time(left_s), min(MARGIN_S[1], left_s / 4))
+        margin_s = max(self._check_time(left_s, len(self._tabs.served)), min(MARGIN_S[1], left_s / 4))
+        return left_s - margin_s, state.expiry - margin_s
 
     async def _confirmed_state(self, name: bytes) -> ChannelState:
         """Return a tab's state when its opening has enough confirmations, or an empty state if there is no such tab."""
@@ -265,6 +285,9 @@ class ChainPayments:
     async def recover(self, ctx: Context) -> None:
         """Settle the tabs in the folder that are closed or abandoned. The seller calls this every 5 s."""
         await self._tabs.recover(ctx)
+
+    def _has_expired(self, tab: TabTerms) -> bool:
+        return self._tabs.now() >= self._tabs.served.get(self._name(tab), inf)
 
     def _orphans(self, ctx: Context) -> dict[tuple[str, str], str]:
         return {(each.buyer, each.id): each.payer for each, _ in self._tabs.orphans.values() if each.seller == ctx.me}

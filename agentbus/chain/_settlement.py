@@ -30,6 +30,8 @@ WATCH_S = 3600.0
 """Seconds for which the seller searches the chain for a recorded tab, because its transaction may be late."""
 FINAL_S = 900.0
 """Seconds for which a settled tab is kept and checked again, because a reorganization may undo its settlement."""
+CLOCK_S = 30.0
+"""Seconds between two readings of the chain's time while tabs are served."""
 STOP_S = 2.5
 """Seconds for which a seller that stops waits for blocks. Its transactions also run without the seller."""
 AT_ONCE = 32
@@ -40,16 +42,24 @@ class Settlement:
     """The tabs of one seller in one contract.
 
     Attributes:
-        served: The tabs that this process has accepted and not yet closed. It holds their locks.
+        served: The tabs that this process has accepted and not yet closed. It holds their locks. The values are the
+            end of work, by `now`.
+        offered: When this process recorded each tab that it has neither accepted nor closed.
         orphans: The record of each orphan, and when this process found it.
     """
 
     def __init__(self, contract: TabsContract, folder: SignedTotals) -> None:
         self.folder = folder
-        self.served: set[bytes] = set()
+        self.served: dict[bytes, float] = {}
+        self.offered: dict[bytes, float] = {}
         self.orphans: dict[bytes, tuple[TabRecord, float]] = {}
         self._contract = contract
         self._next_search: dict[bytes, float] = {}
+        self._block_time, self._clock_read_s = 0, time.monotonic()
+
+    def now(self) -> float:
+        """Return the time by which tabs expire. The event loop's clock stands still while a machine is suspended."""
+        return max(time.time(), self._block_time)
 
     async def confirm(self, name: bytes, buyer: str, total: int, signature: bytes, *, closed: bool) -> bool:
         """Store a valid total in wei. See `ChannelPayments._confirm`. Raises `OSError`."""
@@ -81,16 +91,17 @@ class Settlement:
         stored = self.folder.read(name)
         if total > record.wei:
             raise refused("terms", f"the total exceeds the tab's {record.wei} wei")
-        if total > stored[0] and time.time() > record.until and total > (await self._contract.state(name)).amount:
+        if self.now() >= record.until and total > (await self._contract.state(name)).amount:
             raise refused("settled", "the buyer has reclaimed this tab")
         if total > stored[0] or not self.folder.is_saved(name):
             await asyncio.to_thread(self.folder.write, name, *max(stored, (total, signature)))
 
     async def close(self, ctx: Context, name: bytes, *, stop_at: float | None = None, release: bool = True) -> None:
         """End a tab unless another task has its lock. After a failure, `recover` tries again."""
+        self.offered.pop(name, None)
         try:
             if name in self.served:
-                self.served.remove(name)
+                del self.served[name]
             elif not self.folder.claim(name):
                 return
             try:
@@ -102,6 +113,10 @@ class Settlement:
 
     async def recover(self, ctx: Context) -> None:
         """End each recorded tab that is due."""
+        if self.served and time.monotonic() >= self._clock_read_s + CLOCK_S:
+            self._clock_read_s = time.monotonic()
+            with suppress(ChainFailed):
+                self._block_time = await self._contract.chain._block_time()
         due = self._due(ctx)
         for start in range(0, len(due), AT_ONCE):
             await asyncio.gather(*(self.close(ctx, name) for name in due[start : start + AT_ONCE]))
@@ -124,7 +139,7 @@ class Settlement:
                 elif record.wei and self.folder.claim(name):
                     self.folder.unclaim(name)
                     _, found = self.orphans[name] = known.get(name, (record, now))
-                    if now >= min(found + ORPHAN_S, record.until):
+                    if now >= found + ORPHAN_S or self.now() >= record.until:
                         due.append(name)
         except OSError as error:
             ctx.log.error("could not read the tabs in the folder", error=said(error))

@@ -19,6 +19,7 @@ from ..errors import (
     BudgetExceeded,
     Busy,
     ChainFailed,
+    ChainUnavailable,
     ConfigurationError,
     EscrowRefused,
     HandlerFailed,
@@ -83,9 +84,9 @@ async def compute(
 
     The program runs once for each *chunk* of input. A result is checked by running the same chunk on a second provider.
 
-    If the call raises `BudgetExceeded`, `AllFailed` or `EscrowRefused`, the error's attribute `results` holds the
-    results that had been checked by then. Its attribute `unchecked` holds the results that only one provider has
-    delivered, which may be wrong.
+    If the call raises `BudgetExceeded`, `AllFailed`, `EscrowRefused` or `ChainFailed`, the error's attribute `results`
+    holds the results that had been checked by then. Its attribute `unchecked` holds the results that only one provider
+    has delivered, which may be wrong.
 
     Args:
         speaker: The buyer.
@@ -115,8 +116,8 @@ async def compute(
             no two providers can deliver equal results for a chunk.
         TooFewReplies: Fewer than two providers are running, or support the options.
         ContentNotFound: No node has the program.
-        EscrowRefused: The buyer's account cannot pay.
-        ConfigurationError, PayloadTooLarge: An argument is invalid.
+        EscrowRefused, ChainFailed: The buyer's account cannot pay, or the buyer's chain is unavailable.
+        ConfigurationError, PayloadTooLarge: An argument is invalid, or no provider accepts `payments`.
     """
     limit = check_amount("limit", limit, 1)
     if check not in ("all", "adaptive"):
@@ -147,7 +148,7 @@ async def compute(
     tabs = JobTabs(speaker, found, len(inputs), limit, payments)
     try:
         await _JobRunner(job, tabs, template, inputs, timeout_s).run()
-    except (AllFailed, BudgetExceeded, EscrowRefused) as error:
+    except (AllFailed, BudgetExceeded, ChainFailed, EscrowRefused) as error:
         error.results, error.unchecked = _checked_results(job), _unchecked_results(job)
         raise
     finally:
@@ -204,14 +205,11 @@ def _is_final(error: AgentBusError) -> bool:
     return isinstance(error, ConfigurationError | ChainFailed)
 
 
-def _is_expiry(error: AgentBusError) -> bool:
-    return isinstance(error, Refused) and error.reason == "expired"
-
-
 def _is_interruption(error: AgentBusError) -> bool:
-    """Whether an error may come from a restart of the provider, a lost connection or the end of a tab."""
+    """Whether an error may come from a restart or overload, a lost connection or the end of a tab."""
     stopped = isinstance(error, HandlerFailed) and error.error_type == "Cancelled"
-    return stopped or isinstance(error, NoResponders | NotConnected | Busy) or _is_expiry(error)
+    passes = isinstance(error, Refused) and error.reason in ("expired", "crowded")
+    return stopped or passes or isinstance(error, NoResponders | NotConnected | Busy | ChainUnavailable)
 
 
 async def _offers(speaker: Node | Context, names: list[str] | None) -> list[Listing]:
@@ -359,7 +357,8 @@ class _JobRunner:
                 job.interrupted(name)
             else:
                 self._paused[name] = now + backoff_s(job.failed(name, final=_is_final(error)) - 1, 0.2, 5.0)
-            self._tabs.run_ended(name, retire=_is_expiry(error) or name not in job.active)
+            expired = isinstance(error, Refused) and error.reason == "expired"
+            self._tabs.run_ended(name, retire=expired or name not in job.active)
             return
         self._absent.pop(name, None)
         self._errors.pop(name, None)
@@ -377,14 +376,23 @@ class _JobRunner:
             error.retryable = False
             raise error
 
-    def _unsolved(self, index: int) -> AgentBusError:
+    def _own_failure(self) -> AgentBusError | None:
+        """Return the error that shows that the buyer is at fault. Providers never reply with errors of a chain."""
         errors = self._errors
         refusals = [error for error in errors.values() if isinstance(error, EscrowRefused)]
         if overdraft := next((error for error in refusals if error.reason == Reason.OVERDRAFT), None):
             return overdraft
         if refusals and not self._job.active and len(refusals) == len(errors):
             return refusals[0]
-        results = self._job.chunks[index].results
+        unused = not self._job.active and not self._job.runs
+        if unused and all(isinstance(error, ConfigurationError) for error in errors.values()):
+            return next(iter(errors.values()), None)
+        return next((error for error in errors.values() if isinstance(error, ChainFailed)), None)
+
+    def _unsolved(self, index: int) -> AgentBusError:
+        if (own := self._own_failure()) is not None:
+            return own
+        errors, results = self._errors, self._job.chunks[index].results
         reasons = [f"{name}: {clip(str(error), 300)}" for name, error in list(errors.items())[:5]]
         problem = "no second provider can confirm the result of" if results else "no provider can run"
         if len(results) > 1:

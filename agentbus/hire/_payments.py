@@ -107,6 +107,10 @@ class ChannelPayments(Payments, Protocol):
         """Store a total, and whether the buyer has left. Return whether no process serves the tab any longer."""
         ...
 
+    def _has_expired(self, tab: TabTerms) -> bool:
+        """Return whether work on an accepted tab must end now, even if the time that `accept` named has not passed."""
+        ...
+
     def _orphans(self, ctx: Context) -> dict[tuple[str, str], str]:
         """Return the payer of each open tab that `recover` has found without a process, by buyer and id."""
         ...

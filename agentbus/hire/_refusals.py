@@ -10,10 +10,10 @@ from typing import Literal
 
 from ..errors import TAB_REASONS, Refused
 
-RefusalReason = Literal["no tab", "expired", "unpaid", "too large", "new price", "terms", "left", "settled"]
+RefusalReason = Literal["no tab", "expired", "unpaid", "crowded", "too large", "new price", "terms", "left", "settled"]
 
 _CLASSES: dict[str, type[Refused]] = {
-    reason: type(name, (Refused,), {"reason": reason, "retryable": reason in ("expired", "unpaid")})
+    reason: type(name, (Refused,), {"reason": reason, "retryable": reason in ("expired", "unpaid", "crowded")})
     for name, reason in TAB_REASONS.items()
 }
 

@@ -274,6 +274,7 @@ class Seller:
         if tab.expires_s is None and not update.closed:
             with suppress(AgentBusError):  # The next call receives this error.
                 await self._accept(tab, update.payer)
+        self._check_expiry(tab)
         async with tab.lock:
             return await self._store(self.channel, buyer, update, update.payer) or not tab.usable(self.now())
 
@@ -333,11 +334,16 @@ class Seller:
             if tab.closed and not tab.debt:
                 del debtor.tabs[tab.terms.id]
 
+    def _check_expiry(self, tab: SellerTab) -> None:
+        if self.channel is not None and tab.expires_s is not None and self.channel._has_expired(tab.terms):
+            tab.expires_s = min(tab.expires_s, self.now())
+
     async def sweep(self) -> None:
         """Close the tabs that are idle or have expired. Their buyers are asked to pay shortly before."""
         ended: list[SellerTab] = []
         for debtor in list(self._debtors.values()):
             for tab in [tab for tab in debtor.tabs.values() if not tab.closed]:
+                self._check_expiry(tab)
                 expires_s = inf if tab.expires_s is None else tab.expires_s
                 left_s = min(inf if tab.running else tab.active_s + LAPSE_S, expires_s + LAST_CALL_S) - self.now()
                 if left_s <= 0 or tab.update.closed:

@@ -315,7 +315,7 @@ class Tab:
             raise self._unconfirmed(unpaid)
         if self._channel is not None and not (finished and not any(tab.refused for tab in tabs)):
             self._speaker._logger().warning(
-                "a seller did not acknowledge the end of a tab, so coins may stay locked until the seller returns",
+                "a seller did not acknowledge the end of a tab, so coins may stay locked until the tab expires",
                 seller=self.listing.agent,
                 remedy="run `agentbus chain reclaim` after the tab has expired",
             )

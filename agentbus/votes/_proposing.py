@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -41,6 +42,8 @@ T = TypeVar("T", bound=Message | Charter)
 MAX_DEADLINE_S = 366 * 86_400.0
 AWAITED: ContextVar[list[str]] = ContextVar("awaited proposals")
 """The proposals that the current `enacts` method is waiting for. The voter must go on voting meanwhile."""
+VERIFIED_CHARTERS: ContextVar[Mapping[bytes, Charter]] = ContextVar("verified charters")
+"""The charters that the voter of the current `enacts` method has found in the log, by hash."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +107,8 @@ async def propose(
     deadline_us = node._port().bus.clock_us() + int(deadline_s * 1e6)  # pyright: ignore[reportPrivateUsage]
     nonce = random.randbytes(16) if id is None else nonce_for(id)  # It is not a secret, and a simulation seeds it.
     ballot = Ballot.create(charter, type_name_of(type(value)), payload, deadline_us, nonce, check_key_pair(key))
-    ballot.check(charter)
+    if id is None:  # A former member still gets the decisions on its ids.
+        ballot.check(charter)
     awaited = AWAITED.get([])
     awaited.append(ballot.id)
     try:
@@ -200,7 +204,8 @@ def _unknown(ballot: Ballot, cause: str) -> DeadlineExceeded:
 def _first_in(reply: ClerkReply, asked: SignedProposal, charter: Charter) -> tuple[Ballot, Charter]:
     """Return the first proposal under a chosen id, and the charter under which it was made.
 
-    The clerk cannot invent that charter, because the member has signed its hash.
+    The clerk cannot invent that charter, because the member has signed its hash. It could invent a charter together
+    with an earlier key, so such a charter must be known from the log.
     """
     try:
         stored = ProposalWithVotes.FromString(reply.records[0].attachment) if reply.records else reply.proposals[0]
@@ -209,10 +214,14 @@ def _first_in(reply: ClerkReply, asked: SignedProposal, charter: Charter) -> tup
     except (DecodeError, IndexError, ConfigurationError):
         raise Unauthorized("the clerk's reply does not contain a valid proposal. Do not trust this clerk.") from None
     first, chosen = Ballot(stored.proposal), chosen_id(asked)
-    first.check(its_charter)
+    name = first.check(its_charter)
     if first.proposal.nonce != asked.nonce:
         raise Unauthorized(f"the clerk sent a proposal other than {chosen!r}. Do not trust this clerk.")
-    if first.proposal.proposer != asked.proposer:
+    verified = VERIFIED_CHARTERS.get({})
+    same_member = its_charter.hash in verified and any(
+        each.member_of(asked.proposer) == name for each in verified.values()
+    )
+    if first.proposal.proposer != asked.proposer and not same_member:
         raise refused(
             "earlier key", f"the member has used the id {chosen!r} with an earlier key. Pass that key to outcome_of()."
         )

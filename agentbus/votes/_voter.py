@@ -42,7 +42,7 @@ from ._charter import Charter, check_charter, type_name_of
 from ._client import RETRY_S, ClerkClient
 from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
 from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
-from ._proposing import AWAITED
+from ._proposing import AWAITED, VERIFIED_CHARTERS
 
 A = TypeVar("A")
 T = TypeVar("T", bound=Message | Charter)
@@ -276,6 +276,7 @@ class _VoterSession:
 
     async def enact(self) -> None:
         """Pass the decisions to the voter's methods, in order."""
+        VERIFIED_CHARTERS.set(self._sequence.charters)
         while True:
             accepted, proof = await self._decided.get()
             if proof.number > self._voter.enacted:
@@ -368,16 +369,14 @@ class _VoterSession:
     async def _cast(self, ballot: Ballot, yes: bool) -> None:
         vote = ballot.vote(yes, self._voter.key)
         while ballot.proposal.charter_hash == self._sequence.charter.hash:
-            if self._ctx.clock() >= ballot.proposal.deadline_us / 1e6:
-                return
             try:
                 await self._clerk.cast(ballot, vote)
                 return
             except (Refused, Unauthorized) as error:
                 self._ctx.log.debug("a vote was not counted", proposal=ballot.id, why=str(error))
                 return
-            except AgentBusError:
-                await asyncio.sleep(RETRY_S)
+            except AgentBusError:  # Only the clerk's clock decides whether the vote is too late.
+                await asyncio.sleep(RETRY_S if self._ctx.clock() < ballot.proposal.deadline_us / 1e6 else POLL_S)
 
 
 def _parse_root(given: object) -> tuple[int, bytes]:

@@ -46,7 +46,8 @@ async def test_a_lost_transaction_is_sent_again_unchanged(evm, tmp_path, monkeyp
 
 
 @pytest.mark.parametrize(("then", "transactions"), [("anchor", 1), ("tabs", 2)])
-async def test_a_transaction_that_timed_out_is_finished_before_the_next(evm, tmp_path, then, transactions):
+async def test_a_transaction_that_timed_out_is_finished_before_the_next(evm, tmp_path, monkeypatch, then, transactions):
+    monkeypatch.setattr(_client, "RESEND_S", 0.0)
     chain = evm.client(tmp_path / "key", timeout_s=0.001)
     evm.faults[SEND] = ["request lost"]
     with pytest.raises(ChainUnavailable, match="may still run"):
@@ -85,6 +86,15 @@ async def test_a_transaction_that_the_chain_drops_is_unknown_and_frees_its_nonce
     chain.timeout_s = 60
     await DeployedContract(chain, then, await chain.deploy(then)).check()
     assert evm.web3.eth.get_transaction_count(chain.address) == 1
+
+
+async def test_a_transaction_that_is_refused_after_a_rise_of_the_fees_is_signed_again(evm, tmp_path):
+    chain = evm.client(tmp_path / "key")
+    evm.faults[SEND] = ["refused"]
+    evm.patch["eth_gasPrice"] = lambda price: hex(int(price, 16) * (5 if evm.sent else 1))
+    await DeployedContract(chain, "anchor", await chain.deploy("anchor")).check()
+    first, second = [rlp.decode(bytes.fromhex(raw[4:])) for raw in evm.sent]
+    assert (first[1], int.from_bytes(second[3]) > 2 * int.from_bytes(first[3])) == (second[1], True)
 
 
 async def test_a_transaction_waits_for_its_confirmations(evm, tmp_path):

@@ -2,8 +2,9 @@
 
 import asyncio
 import shutil
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,8 +14,8 @@ from agentbus import Agent, Message, Node, Refused, rpc
 from agentbus.chain import Chain, ChainPayments, _client, _payments, _settlement, _signed_totals, reclaim
 from agentbus.chain._payment_channels import TabsContract, _id
 from agentbus.cli import main
-from agentbus.errors import AgentBusError, Busy, ChainFailed, ConfigurationError, DeadlineExceeded
-from agentbus.hire import Outcome, Payment, Provider, _seller, _tab, compute, hire, listings, priced
+from agentbus.errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, ConfigurationError, DeadlineExceeded
+from agentbus.hire import Outcome, Payment, Provider, _compute, _seller, _tab, compute, hire, listings, priced
 from tests.waiting import until
 
 
@@ -195,14 +196,59 @@ async def test_the_seller_needs_time_and_coins_to_settle_all_its_tabs(evm, marke
     payments = ChainPayments(market.buyer, market.address)
     async with market.open() as (shop, node, listing), hire(node, listing, limit=1000, payments=payments) as first:
         await first.request(Echo(), Echo)
-        with pytest.raises(Refused, match="needs 100120 s") as raised:
+        with pytest.raises(Refused, match="needs 100135 s") as raised:
             async with hire(node, listing, limit=1000, payments=payments):
                 pass
-        assert (raised.value.reason, len(evm.sent)) == ("terms", 1), "nothing is locked for a refused tab"
+        assert (raised.value.reason, len(evm.sent)) == ("crowded", 1), "nothing is locked for a refused tab"
         monkeypatch.setattr(_payments, "SETTLE_GAS", 10**20)
         with pytest.raises(Busy, match="cannot use the chain"):
             await shop.payments.accept(shop.__seller__._ctx, first._current.terms)
     assert shop.calls == 1
+
+
+async def test_tabs_that_are_opened_at_once_are_refused_before_they_lock_coins(evm, market):
+    async def buy(lasts_s):
+        payments = ChainPayments(market.buyer, market.address, lasts_s=lasts_s)
+        try:
+            async with hire(node, listing, limit=1000, payments=payments) as tab:
+                await tab.request(Echo(), Echo)
+        except Refused as error:
+            return error.reason, error.retryable
+
+    async with market.open(reserve_s=1000) as (_, node, listing):
+        outcomes = await asyncio.gather(buy(1001), buy(1040), buy(1040))
+    assert set(outcomes) == {("terms", False), None, ("crowded", True)}
+    assert await market.tabs() == [(10, 10)]
+
+
+@pytest.mark.slow
+async def test_a_seller_that_has_missed_the_expiry_acknowledges_nothing(evm, market, url, monkeypatch):
+    monkeypatch.setattr(_settlement, "CLOCK_S", 0.0)
+    async with market.lender(url) as store, AsyncExitStack() as block:
+        tab = await block.enter_async_context(market.tab(url, 4))
+        evm.mine(later_s=90_000)
+        await reclaim(market.buyer, market.address)
+        await store.cells["shop"].agent.__seller__.recover()
+        with pytest.raises(Refused, match="40 ticks") as raised:
+            await block.aclose()
+    assert (raised.value.reason, tab.paid, await market.tabs()) == ("settled", 0, [(0, 0)])
+
+
+async def test_a_job_names_the_buyers_own_failure(evm, market, url, tmp_path, monkeypatch):
+    monkeypatch.setattr(_compute, "ABSENT_S", 0.0)
+    monkeypatch.setattr(_compute, "STRIKES", 0)
+    providers = {name: Copier(10, payments=ChainPayments(market.seller, market.address)) for name in ("ada", "bob")}
+    poor = evm.client(tmp_path / "poor", coins=0)
+    async with Node(url, agents=providers, content=tmp_path / "content") as node:
+        run = partial(compute, node, await node.content.put(b"a program"), [b"a"], limit=100, providers=providers)
+        with pytest.raises(ChainFailed, match="no coins") as raised:
+            await run(payments=ChainPayments(poor, market.address))
+        assert (raised.value.results, raised.value.unchecked) == ({}, {})
+        with pytest.raises(ConfigurationError, match="tick_wei"):
+            await run(payments=ChainPayments(market.buyer, market.address, tick_wei=2))
+        evm.away = True
+        with pytest.raises(ChainUnavailable):
+            await run(payments=ChainPayments(market.buyer, market.address))
 
 
 async def test_a_buyer_that_burns_gas_costs_the_seller_one_cheap_transaction(evm, market):

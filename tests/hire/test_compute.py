@@ -103,7 +103,7 @@ async def test_a_bad_chunk_keeps_the_unchecked_results(running):
 
 
 @pytest.mark.parametrize(
-    "reason", ["expired", "unpaid", "", "too large", "new price", "terms", "settled", "no tab", "left"]
+    "reason", ["expired", "unpaid", "crowded", "", "too large", "new price", "terms", "settled", "no tab", "left"]
 )
 async def test_a_provider_is_dropped_only_for_a_refusal_that_does_not_pass(running, reason):
     async def refuse_once(run):
@@ -111,7 +111,7 @@ async def test_a_provider_is_dropped_only_for_a_refusal_that_does_not_pass(runni
             raise refused(reason, "no") if reason else Refused("no")
 
     async with running(InlineProvider(refuse_once), InlineProvider()) as (node, address, run):
-        if reason in ("expired", "unpaid", ""):
+        if reason in ("expired", "unpaid", "crowded", ""):
             assert (await run(node, address, [b"a"], limit=20)).results == [b"a"]
         else:
             with pytest.raises(AllFailed) as failed:
@@ -193,7 +193,7 @@ async def test_a_cancelled_job_frees_its_providers(running):
 
 
 @pytest.mark.parametrize(
-    "reason", ["expired", "unpaid", "too large", "new price", "terms", "settled", "no tab", "left"]
+    "reason", ["expired", "unpaid", "crowded", "too large", "new price", "terms", "settled", "no tab", "left"]
 )
 async def test_a_tab_that_locks_funds_is_opened_again_only_after_a_refusal_that_passes(running, monkeypatch, reason):
     monkeypatch.setattr(_compute, "backoff_s", lambda *_: 0.0)
@@ -209,9 +209,9 @@ async def test_a_tab_that_locks_funds_is_opened_again_only_after_a_refusal_that_
             return await super().open(speaker, tab)
 
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
-        with nullcontext() if reason in ("expired", "unpaid") else pytest.raises(AllFailed):
+        with nullcontext() if reason in ("expired", "unpaid", "crowded") else pytest.raises(AllFailed):
             assert (await run(node, address, [b"a"], limit=20, payments=Locking())).results == [b"a"]
-    assert attempts.count("p0") == (2 if reason in ("expired", "unpaid") else 1)
+    assert attempts.count("p0") == (2 if reason in ("expired", "unpaid", "crowded") else 1)
 
 
 @pytest.mark.parametrize("locks", [False, True])

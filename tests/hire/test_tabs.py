@@ -397,7 +397,7 @@ async def test_only_a_payment_is_repeated_and_only_after_a_refusal_that_passes(s
 
     _, buyer = await market(sim, Refusing())
     for reason in TAB_REASONS.values():
-        passes = reason in ("expired", "unpaid")
+        passes = reason in ("expired", "unpaid", "crowded")
         refusals.append(reason)
         with nullcontext() if passes else pytest.raises(Refused):
             async with hire(buyer, await offer(buyer, Word), limit=100, payments=RefusedOnce()) as tab:

@@ -10,7 +10,7 @@ import pytest
 from agentbus import Agent, rpc
 from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.testing import Simulation
-from agentbus.votes import ProposalOutcome, outcome_of, propose
+from agentbus.votes import ProposalOutcome, Voter, enacts, outcome_of, propose
 from agentbus.votes._ballots import Ballot, nonce_for
 from agentbus.votes._codec import NOT_ACCEPTED, ClerkReply, ClerkRequest, ProposalWithVotes
 from tests.votes.city import CHARTER, KEYS, WITHOUT_WEST, Undo, Use, cast, city, clerk, only_open
@@ -55,6 +55,28 @@ async def test_an_id_stays_used_when_a_member_gets_a_new_key(sim):
     with final_refusal("earlier key"):
         await propose(hall, rotated, Use(version=7), key=KEYS["new"], id="pay")
     assert (await outcome_of(hall, rotated, Use, key=NORTH, id="pay")).decision.number == 0
+
+
+@simulated
+async def test_a_voter_with_a_new_key_and_a_removed_member_get_the_decisions_on_their_ids(sim):
+    hall, _ = await city(sim)
+    numbers = []
+
+    class Proposing(Voter):
+        @enacts(Use)
+        async def use(self, decision, ctx):
+            numbers.append((await propose(ctx, self.charter, Undo(), key=self.key, id="after")).number)
+
+    await propose(hall, CHARTER, Use(), key=NORTH)
+    for name in ("north", "west"):
+        await propose(hall, CHARTER, Undo(), key=KEYS[name], id="after")
+    members = {"north": KEYS["new"].public, "east": KEYS["east"].public, "south": KEYS["south"].public}
+    await propose(hall, CHARTER, changed := replace(CHARTER, members=members), key=NORTH)
+    await sim.node("again", agents={name: Proposing(CHARTER, KEYS[name]) for name in ("new", "west")})
+    await sim.sleep(5)
+    assert sorted(numbers) == [1, 2]
+    with pytest.raises(Unauthorized, match="not a member"):
+        await propose(hall, changed, Undo(), key=KEYS["west"], id="another")
 
 
 @simulated

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from agentbus import Context
 from agentbus.ledger import InBucket
 from agentbus.ledger._merkle import inclusion_ranges, leaf_hash, root_before, root_of
 from agentbus.testing import Simulation
@@ -60,6 +61,15 @@ async def test_a_voter_waits_for_an_uncosigned_decision_and_for_a_slow_method(si
     sim.thaw("w2")
     await sim.until(lambda: voters["north"].enacted == 1)
     assert [voter.asked for voter in voters.values()] == [[(0, 0), (1, 1)]] * 3
+
+
+@simulated
+async def test_a_voter_whose_clock_is_ahead_still_votes(sim):
+    hall, _ = await city(sim, names=("north",))
+    with pytest.MonkeyPatch.context() as patch:
+        clock = Context.clock
+        patch.setattr(Context, "clock", lambda ctx: clock(ctx) + (3600 if ctx.me == "north" else 0))
+        assert (await propose(hall, CHARTER, Undo(), key=NORTH, deadline_s=60)).votes == {"north": True}
 
 
 @simulated
