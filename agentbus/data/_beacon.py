@@ -14,7 +14,7 @@ from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ConfigurationError, Refused, said
 from ._ask import _owner_names  # pyright: ignore[reportPrivateUsage]
-from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome_length
+from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome_length, known_chromosomes
 from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
 from ._genome_owner import needs_check
 from ._vcf import Allele
@@ -98,6 +98,7 @@ class Beacon(Agent):
             )
         answers: list[AlleleAnswer] = []
         failures: dict[str, str] = {}
+        in_table = question.chromosome in known_chromosomes(wanted[0])
 
         async def ask(owner: str) -> bool:
             try:
@@ -107,6 +108,8 @@ class Beacon(Agent):
                 if owner not in self._assemblies or assembly_key(self._assemblies[owner]) in wanted:
                     failures[owner] = type(error).__name__  # Clients do not get the text, which may describe the realm.
                 return False
+            if answer.unknown_chromosome and in_table:  # The owner may have this chromosome under another name.
+                failures[owner] = "its files have other chromosome names"
             answers.append(answer)
             return answer.exists
 

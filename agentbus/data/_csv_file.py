@@ -87,8 +87,8 @@ def _codec_name(encoding: Any) -> str:
 
 
 def _markers(missing: object) -> tuple[str, ...]:
-    found = [missing] if isinstance(missing, str | int) else listed(missing)
-    if found is None or not all(isinstance(each, str | int) and not isinstance(each, bool) for each in found):
+    found = [missing] if isinstance(missing, str | int | float) else listed(missing)
+    if found is None or not all(isinstance(each, str | int | float) and not isinstance(each, bool) for each in found):
         raise ConfigurationError(f'missing={shown(missing)} is invalid. Use a list of strings, such as ["NA", "-99"]')
     return tuple(sorted({folded(str(each)) for each in found}))
 
@@ -109,7 +109,7 @@ class Summary:
     Attributes:
         header: The number of the line on which the header starts.
         people: The number of different people, or of a list's different entries.
-        examples: The first entries or rows, as they are compared.
+        examples: The first two entries or rows and the last one, as they are compared.
     """
 
     encoding: str = ""
@@ -120,6 +120,10 @@ class Summary:
     examples: list[str] = field(default_factory=list[str])
     warnings: list[str] = field(default_factory=list[str])
 
+    def show(self, example: str) -> None:
+        """Add an example. The latest one is kept, because totals and footnotes are at the end of a file."""
+        self.examples[EXAMPLES - 1 :] = [example]
+
 
 class CsvFile:
     """An open file. Get it from `opened`. The `summary` is complete when `rows` has been read to its end."""
@@ -128,9 +132,12 @@ class CsvFile:
         self.name = name
         self._settings = settings
         self._wanted = wanted
-        self._encoding = _encoding(file, name, settings.encoding)
+        detected = _detected_encoding(file, name, settings.encoding)
+        self._encoding = settings.encoding or detected
         self._guessed = self._encoding == _GUESS and settings.encoding is None
         self._first: list[str] = []
+        self._is_utf_8 = detected == "utf-8"
+        self._is_ascii = True
         self._file = file
         self.summary = Summary("utf-8 and cp1252 (guessed)" if self._guessed else self._encoding)
 
@@ -173,6 +180,8 @@ class CsvFile:
         found: list[str] = []
         if self._guessed:
             found.append(f"the file is not in UTF-8, and the encoding Windows-1252 is a guess. {_SET_ENCODING}")
+        if self._is_utf_8 and not self._is_ascii and not self._encoding.startswith("utf"):
+            found.append(f"the file is valid UTF-8, but `encoding` is {self._encoding}. Check it, or leave it out")
         if "table" not in vars(self):
             if "missing" in (self._wanted or ())[1:]:
                 found.append("`missing` is read as a column. If it is the setting, move it above the line [columns]")
@@ -216,6 +225,7 @@ class CsvFile:
             yield decoded.removeprefix("\ufeff") if number == 1 else decoded
 
     def _decode(self, latin: str, number: int) -> str:
+        self._is_ascii &= latin.isascii()
         try:
             return latin.encode("latin-1").decode("utf-8" if self._guessed else self._encoding.removesuffix("-sig"))
         except UnicodeError:
@@ -226,12 +236,12 @@ class CsvFile:
             ) from None
 
 
-def _encoding(file: BinaryIO, name: str, given: str | None) -> str:
+def _detected_encoding(file: BinaryIO, name: str, given: str | None) -> str:
     found = encoding_of(file)
     file.seek(0)
     if given and found in ("utf-8-sig", "utf-16") and not given.startswith("utf"):
         raise BadInput(f"{name} starts with the byte order mark of {found}, but `encoding` is {given}. Leave it out")
-    return given or found
+    return found
 
 
 @contextmanager

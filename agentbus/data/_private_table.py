@@ -10,12 +10,11 @@ import csv
 import io
 import os
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache, partial
-from itertools import islice
 from math import floor
 from typing import NamedTuple
 
@@ -34,11 +33,16 @@ _WITH_ZERO = re.compile(r"(-?\d+)[.,]0+")
 """Matches a whole number that a program has saved with decimals."""
 _INVISIBLE = re.compile(r"[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff]+")
 _SUMMARIES = frozenset(("total", "totals", "subtotal", "grandtotal", "sum", "summe", "average"))
+_FOOTER = re.compile(r"(?:(?:grand|sub)?totals?|sum|summe|gesamt(?:summe)?|average|mean|exported|source)(?![a-z])")
+_DECORATED = re.compile(r"""(?:'|=")?(?:0(?=\d))*+(\d[\d.,']*)"?""")
+"""Matches a number with leading zeros, thousands separators or a spreadsheet's marks for text."""
+_THOUSANDS = re.compile(r"[.,'](?=\d{3}(?!\d))")
 _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
 _SUSPICIOUS = {
     "are whole numbers with decimals, such as 1.0": _WITH_ZERO,
     "look like numbers with thousands separators": re.compile(r"[1-9]\d{0,2}([.,'])\d{3}(?:\1\d{3})*"),
     "start with ' or =, as a spreadsheet marks text": re.compile("'[^']+|=\".*\""),
+    "look like numbers that a spreadsheet has rounded": _ROUNDED,
     "are errors of a spreadsheet": re.compile(r"#[a-z/0]+[!?]|#{3,}", re.IGNORECASE),
     "have control characters": re.compile(r"[^\x00-\x08\x0e-\x1b]*[\x00-\x08\x0e-\x1b].*", re.DOTALL),
 }
@@ -81,6 +85,7 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
     columns = terms.columns
     cells: dict[str, list[int | None]] = {name: [] for name in columns}
     counts = {name: CellCounts() for name in columns}
+    keys: list[tuple[int, str]] = []  # the index and the person of each example
     clean = io.StringIO()
     writer = csv.writer(clean, lineterminator="\n")
     with opened(path, [terms.person, *(column.name for column in columns.values())], terms.csv_format) as file:
@@ -101,14 +106,15 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
                     texts[place] = cell.text
             except ValueError as error:
                 raise BadInput(f"{table.name}, line {row.line}: {error}") from None
-            if summary.rows <= EXAMPLES:
-                values = (f"{each.name}={_shown(each, cells[name][-1])}" for name, each in columns.items())
-                summary.examples.append(", ".join([f"{terms.person}={key}", *values]))
+            keys[EXAMPLES - 1 :] = [(summary.rows - 1, key)]
             if terms.approvers:
                 writer.writerow([texts[place].strip() for place in header])
+    for index, key in keys:
+        values = (f"{each.name}={_shown(each, cells[name][index])}" for name, each in columns.items())
+        summary.examples.append(", ".join([f"{terms.person}={key}", *values]))
     summary.people = len(people.lines)
     summary.columns = {columns[name].name: each for name, each in counts.items()}
-    summary.warnings += [*people.warnings, *_column_warnings(counts, summary.rows)]
+    summary.warnings += [*people.warnings, *people.doubts(), *_column_warnings(counts, summary.rows)]
     return PrivateTable(cells, clean.getvalue().encode() if terms.approvers else b"", summary)
 
 
@@ -133,7 +139,9 @@ def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) ->
                 entries.append(entry)
         _check_entries(entries, f"{path}: ", column)
     keys = dict.fromkeys(map(comparable, entries))
-    summary.people, summary.columns, summary.examples = len(keys), {column: counts}, list(islice(keys, EXAMPLES))
+    summary.people, summary.columns = len(keys), {column: counts}
+    for key in keys:
+        summary.show(key)
     if marked:
         summary.warnings.append(
             f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. List "
@@ -151,8 +159,7 @@ def read_any(path: str | os.PathLike[str], settings: CsvFormat) -> Summary:
         for row in file.rows():
             for each, cell in zip(counts, row.cells, strict=True):
                 each.missing += _is_missing(cell, settings.markers)
-            if summary.rows <= EXAMPLES:
-                summary.examples.append(", ".join(map(comparable, row.cells)))
+            summary.show(", ".join(map(comparable, row.cells)))
         summary.people = summary.rows
         summary.columns = {name: each for name, each in zip(file.table.header, counts, strict=True) if name}
     return summary
@@ -190,7 +197,8 @@ class _People:
     def __init__(self, terms: Terms, column: str) -> None:
         self._column, self._heading = column, comparable(column)
         self._most = terms.rows_per_person
-        self._markers = terms.csv_format.markers
+        # A code such as 99 is meant for the other columns, and people are often numbered.
+        self._markers = {marker for marker in terms.csv_format.markers if not _readings(marker, "")}
         self._listed = terms.csv_format.missing or ()
         self.lines: dict[str, list[int]] = {}
         self.warnings: list[str] = []
@@ -225,6 +233,24 @@ class _People:
             )
         lines.append(line)
         return person
+
+    def doubts(self) -> Iterator[str]:
+        """Warn of rows that may not be the people that they seem to be. They stay, because 01 and 1 may differ."""
+        first: dict[str, int] = {}
+        pairs: list[tuple[int, int]] = []
+        for person, (line, *_) in self.lines.items():
+            if (number := _DECORATED.fullmatch(person)) and (
+                other := first.setdefault(_THOUSANDS.sub("", number[1]), line)
+            ) != line:
+                pairs.append((other, line))
+        if pairs:
+            yield (
+                f"{len(pairs):,} of the people differ from another person only in leading zeros, separators or "
+                f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Spell each person in one way, or "
+                "the noise is too small to hide that person"
+            )
+        if self.lines and _FOOTER.match(last := next(reversed(self.lines))):
+            yield f"line {self.lines[last][0]} counts as a person, but looks like a total or a note. Check this line"
 
 
 def _read_cell(read: Callable[[str], Cell], row: Row, place: int, column: Column, counts: CellCounts) -> Cell:
@@ -261,7 +287,9 @@ def _reader(column: Column, terms: Terms) -> Callable[[str], Cell]:
     """Return the function that reads a cell of this column. The function raises `ValueError`."""
     given = frozenset(terms.csv_format.missing or ())
     if isinstance(column, NumericColumn):
-        numbers = frozenset(Decimal(each) for each in given if NUMBER.fullmatch(each))  # -99 is also -99.0
+        # -99 is also -99.0. A TOML number has a decimal point, whatever the table has.
+        readings = (_readings(each, terms.decimal or ".") or _readings(each, "") for each in given)
+        numbers = frozenset(number for each in readings for number in each)
         return lru_cache(1 << 14)(partial(_numeric_cell, column, terms.decimal, MARKERS | given, numbers))
     return lru_cache(1 << 14)(partial(_category_cell, _categories(column), terms.decimal, MARKERS | given))
 

@@ -23,6 +23,7 @@ from ..agents._request_and_gather import Speaker
 from ..errors import BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
 from ._ask import check_unique
 from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
+from ._csv_file import MARKERS
 from ._private_table import comparable, entry_warnings
 
 POINT = 32
@@ -139,7 +140,10 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
         raise ConfigurationError(f"entries={shown(entries)} is invalid. Pass a list of strings")
     ours = await asyncio.to_thread(distinct, (text("entry", entry) for entry in given))
     blinder = Blinder(asyncio.to_thread)
-    for warning in entry_warnings(ours):
+    warnings = entry_warnings(ours)
+    if marked := len(MARKERS & ours.keys()):  # They are sent, because the owner may have NA as a real entry.
+        warnings.append(f"{marked} of the entries are words such as NULL, which owners leave out. Remove them")
+    for warning in warnings:
         node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
     began_s = asyncio.get_running_loop().time()
     offer = await node.request(DescribeData(entries=len(ours)), DataOffer, to=text("to", to), timeout_s=timeout_s)

@@ -106,7 +106,7 @@ def test_check_shows_how_a_file_is_read(tmp_path, monkeypatch, capsys):
         "town 2 0 1",
         "compared as: id=a1, age=100, town=łódź",
         "compared as: id=b2, age=(left out), town=(left out)",
-        "compared as: id=c3, age=7, town=(left out)",
+        "compared as: id=d4, age=8, town=(left out)",
     ]
     assert "'age' is out of bounds in 1 of its 4 cells" in err
     assert main(["data", "check", "t.csv", "--column", "town", "--encoding", "cp1250", "--json"]) == 0

@@ -54,6 +54,16 @@ async def test_repeats_and_refusals_are_counted_across_restarts_and_cost_nothing
     assert "count (repeated 2 times since" in (await log(capsys, tmp_path / "north"))[2]
 
 
+async def test_the_log_of_a_list_adds_up_the_tested_entries(tmp_path, capsys, caplog):
+    async with bank(tmp_path), asker(tmp_path) as node:
+        for entries in (["a", "NULL"], ["1.23457E+15"]):
+            await overlap(node, entries, to="bank")
+    assert ("words such as NULL" in caplog.text, "has rounded" in caplog.text) == (True, True)
+    capsys.readouterr()
+    assert await asyncio.to_thread(main, ["data", "log", str(tmp_path / "state")]) == 0
+    assert capsys.readouterr().err == "entries tested by institute: 3\n"
+
+
 async def test_the_refusals_of_a_list_are_counted(tmp_path):
     async with bank(tmp_path, most=1), asker(tmp_path) as node, asker(tmp_path, "eve") as eve:
         for each in (node, eve):

@@ -268,8 +268,11 @@ async def test_a_file_may_have_genbank_names_or_leading_zeros(tmp_path, name):
 
 
 async def test_a_file_with_only_unknown_names_denies_no_chromosome(tmp_path):
-    async with client_of({"north": owner(tmp_path, "chromosome_2 100 C A 1")}) as session:
-        assert "not a known chromosome" in await get(session)
+    owners = {"north": owner(tmp_path, "chromosome_2 100 C A 1"), "south": owner(tmp_path, "2 200 C A 1")}
+    async with client_of(owners) as session:
+        refusal = await get(session)
+        assert (refusal[:3], "north (its files have other chromosome names)" in refusal) == ("503", True)
+        assert await get(session, start=199) is True
         assert await get(session, referenceName="chromosome_2") is True
 
 

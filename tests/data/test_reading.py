@@ -108,6 +108,36 @@ def test_missing_values_of_a_table(tmp_path):
         table(tmp_path, "id,age\n1,1\n", {**AGE, "missing": ["-99"]})
 
 
+def test_a_missing_number_applies_in_any_spelling_but_not_to_people(tmp_path):
+    columns = {"x": {"from": -100, "to": 100, "step": 0.1}}
+    for missing in (["99", "-99,9"], [99, -99.9]):
+        found = table(tmp_path, "id;x\n99;1\n2;99,0\n3;-99,90\n", columns, decimal=",", missing=missing)
+        assert (found.cells["x"], found.summary.warnings) == ([10, None, None], [])
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "cause"),
+    [
+        ("001", "1", "the lines 2 and 5"),
+        ("1.001", "1001", "the lines 2 and 5"),
+        ("'01", "01", "the lines 2 and 5"),
+        ("1", "Total (n=3)", "line 5 counts as a person"),
+        ("1", "Gesamt", "line 5 counts as a person"),
+        ("1.1", "11", ""),
+        ("1", "Summers", ""),
+    ],
+)
+def test_a_doubtful_person_causes_a_warning_and_the_last_row_is_shown(tmp_path, first, last, cause):
+    summary = table(tmp_path, f"id,age\n{first},1\n2,2\n3,3\n{last},4\n").summary
+    assert [cause in warning for warning in summary.warnings] == [True] * bool(cause)
+    assert (summary.people, [example[-1] for example in summary.examples]) == (4, ["1", "2", "4"])
+
+
+def test_utf_8_under_another_encoding_causes_a_warning(tmp_path):
+    assert "valid UTF-8, but `encoding` is cp1252" in entries(tmp_path, "id\nMüller\n", "cp1252")[1]
+    assert entries(tmp_path, "id\nMiller\n", "cp1252") == (["Miller"], "")
+
+
 def test_headings_that_differ_only_in_letter_case_cause_a_warning(tmp_path):
     found = table(tmp_path, "id,Age,age\n1,2,3\n")
     assert (found.cells["age"], "column 3 is read" in found.summary.warnings[0]) == ([3], True)

@@ -122,7 +122,7 @@ def test_a_list_that_a_spreadsheet_has_changed_is_refused(tmp_path, rows, cause)
         (TOML + "header = 2", r"above the line \[columns\]"),
         ('encoding = "base64"\n' + TOML, "encoding='base64' is unknown"),
         ("header = 0\n" + TOML, "counted from 1"),
-        ("missing = [1.5]\n" + TOML, "list of strings"),
+        ("missing = [true]\n" + TOML, "list of strings"),
         ("rows_per_person = 0\n" + TOML, "from 1 to"),
         ('one_row_per_line = "no"\n' + TOML, "true or false"),
         ("person =", "not valid TOML"),

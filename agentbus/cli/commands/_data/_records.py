@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from collections import Counter
 
 from agentbus.data._audit_counts import read_counts
 from agentbus.data._owner_folder import Record, read_output, read_records
@@ -28,7 +29,13 @@ def _log(arguments: Namespace) -> int:
         return 0
     rows = [[each["time"], each["asker"], *_cells(each)] for each in (*records, *counts)]
     output.table(("TIME", "ASKER", "QUESTION", "EPSILON", "ANSWER"), rows, ("EPSILON",))
-    output.note(f"epsilon spent: {epsilon_text(sum(each.get('millionths', 0) for each in records))}")
+    tested = Counter[str]()
+    for each in records:
+        tested[each["asker"]] += each.get("entries", 0)
+    for asker, entries in (+tested).items():
+        output.note(f"entries tested by {asker}: {entries:,}")
+    if (spent := sum(each.get("millionths", 0) for each in records)) or not tested.total():
+        output.note(f"epsilon spent: {epsilon_text(spent)}")
     return 0
 
 
