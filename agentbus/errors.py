@@ -353,7 +353,7 @@ class Refused(RequestFailed):
 
     Attributes:
         reason: Why a seller of `agentbus.hire` or a clerk of `agentbus.votes` refused, such as ``"unpaid"``. The guides
-            to paid services and to voting list the values. It is empty if the agent gave no reason.
+            to paid services and voting list the values. The reason is empty if the agent gave no reason.
     """
 
     code = 403

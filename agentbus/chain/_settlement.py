@@ -165,7 +165,9 @@ class Settlement:
             if not await self._is_undone(state, total):
                 await self._retire(name, record.settled)
                 return
-            ctx.log.warning("a reorganization has undone a settlement, so it is repeated", tab=f"0x{name.hex()}")
+            ctx.log.warning(
+                "a chain reorganization undid a settlement, so the tab is settled again", tab=f"0x{name.hex()}"
+            )
         if total > state.amount:
             ctx.log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
         elif total > state.collected:

@@ -156,8 +156,8 @@ async def dry_run(
     if failures:
         raise next(iter(failures.values()))
     warnings = [  # Too little budget is not an error, because the owner may have a stored answer.
-        f"{owner} has an epsilon of {epsilon_text(amount)} left, and will refuse this question unless it is a repeat. "
-        "Use a smaller epsilon"
+        f"{owner} has an epsilon of {epsilon_text(amount)} left, and will refuse this question unless it has a "
+        "stored answer. Use a smaller epsilon"
         for owner, amount in left.items()
         if amount < cost
     ]

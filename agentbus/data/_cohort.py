@@ -55,8 +55,9 @@ class Cohort:
             if known and content.chromosomes and known.isdisjoint(content.chromosomes):
                 foreign = True
                 self.warnings.append(
-                    f"{file} has no line on a chromosome of {assembly}, so a question about a chromosome without lines "
-                    "gets an error. If the file uses other names, rename them with `bcftools annotate --rename-chrs`"
+                    f"{file} has no records for any chromosome of {assembly}, so queries for chromosomes without "
+                    "records get an error. If the file uses other chromosome names, rename them with "
+                    "`bcftools annotate --rename-chrs`"
                 )
             without_lines -= content.chromosomes
             samples.update(content.samples)

@@ -181,10 +181,14 @@ class CsvFile:
         if self._guessed:
             found.append(f"the file is not in UTF-8, and the encoding Windows-1252 is a guess. {_SET_ENCODING}")
         if self._is_utf_8 and not self._is_ascii and not self._encoding.startswith("utf"):
-            found.append(f"the file is valid UTF-8, but `encoding` is {self._encoding}. Check it, or leave it out")
+            found.append(
+                f"the file is valid UTF-8, but `encoding` is {self._encoding}. Check this setting, or remove it"
+            )
         if "table" not in vars(self):
             if "missing" in (self._wanted or ())[1:]:
-                found.append("`missing` is read as a column. If it is the setting, move it above the line [columns]")
+                found.append(
+                    "`missing` is read as a column. If you meant the setting, move it above the line [columns]"
+                )
             return found
         headings = [folded(cell) for cell in self.table.header]
         for column in dict.fromkeys(self._wanted or ()):

@@ -68,7 +68,7 @@ class GenomeOwner(Agent):
 
     @on_start
     async def warn(self, ctx: Context) -> None:
-        """Log how the files were read, and warn if the owner can never say yes or cannot verify who asks."""
+        """Log how the files were read, and warn if the owner can never answer yes or cannot verify its askers."""
         cohort = self._cohort
         ctx.log.info(
             "the cohort was read", samples=cohort.samples, alleles=len(cohort.alleles), files_from_cache=cohort.cached
@@ -77,8 +77,8 @@ class GenomeOwner(Agent):
             ctx.log.warning(warning)
         if empty := [name for name in cohort.without_lines if name in cohort.chromosomes]:
             ctx.log.warning(
-                f"no file has a line on the chromosomes {', '.join(empty)}, so every answer about them is no. Check "
-                "that no file is missing"
+                f"no file has records for the chromosomes {', '.join(empty)}, so every query for them is answered "
+                "with no. Check whether a file is missing"
             )
         if not known_chromosomes(self._assembly):
             ctx.log.warning(

@@ -38,8 +38,8 @@ class ListOwner(BudgetOwner):
             records is an error. Existing records are never reset.
         encoding: The file's encoding, as in `Terms`.
         header: The number of the header's line, as in `Terms`.
-        missing: The cells that are not entries. Words such as ``NULL``, ``NA`` and ``#N/A`` are not entries either,
-            unless this list is empty or includes ``""``. An empty cell is never an entry.
+        missing: The cell values to treat as missing. Words such as ``NULL``, ``NA`` and ``#N/A`` also count as
+            missing, unless this list is empty or includes ``""``. An empty cell is never an entry.
         one_row_per_line: Whether each line below the header is one row, as in `Terms`.
 
     Raises:

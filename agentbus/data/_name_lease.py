@@ -99,8 +99,8 @@ class NameLease:
             held = self._opened[2].sure
             if was_held and not held:
                 ctx.log.warning(
-                    "the owner cannot renew the lease on its name, and answers nothing. Check the broker and its "
-                    "storage. If the broker no longer has storage, restart the owner"
+                    "the owner cannot renew the lease on its name, so it cannot answer questions. Check the broker "
+                    "and its storage. If the broker no longer has storage, restart the owner"
                 )
             elif held and not was_held:
                 ctx.log.info("the owner holds the lease on its name again")

@@ -41,12 +41,12 @@ _TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
 _SUSPICIOUS = {
     "are whole numbers with decimals, such as 1.0": _WITH_ZERO,
     "look like numbers with thousands separators": re.compile(r"[1-9]\d{0,2}([.,'])\d{3}(?:\1\d{3})*"),
-    "start with ' or =, as a spreadsheet marks text": re.compile("'[^']+|=\".*\""),
+    "start with ' or =, which spreadsheets use to mark text": re.compile("'[^']+|=\".*\""),
     "look like numbers that a spreadsheet has rounded": _ROUNDED,
     "are errors of a spreadsheet": re.compile(r"#[a-z/0]+[!?]|#{3,}", re.IGNORECASE),
     "have control characters": re.compile(r"[^\x00-\x08\x0e-\x1b]*[\x00-\x08\x0e-\x1b].*", re.DOTALL),
 }
-_KEEP_WORDS = "If such a word is real, add an empty string to `missing`, so that only the listed words are missing"
+_KEEP_WORDS = "If such a word is a real value, add an empty string to `missing` to turn off the default markers"
 _SET_DECIMAL = 'Add decimal = "." or decimal = "," to the terms'
 
 
@@ -145,7 +145,7 @@ def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) ->
     if marked:
         summary.warnings.append(
             f"column {column!r} has a word such as NULL or NA in {marked:,} of its cells, which are left out. List "
-            f"these words in `missing` to confirm this. {_KEEP_WORDS}"
+            f"these words in `missing` to confirm that they are missing values. {_KEEP_WORDS}"
         )
     summary.warnings += entry_warnings(keys) if keys else ["the list has no entries"]
     return entries, summary
@@ -223,8 +223,8 @@ class _People:
         lines = self.lines.setdefault(person, [])
         if lines and _ROUNDED.fullmatch(person):
             raise ValueError(
-                f"{found}, as in line {lines[0]}. A spreadsheet has rounded this number, so different people look "
-                "alike. Export the column again as text"
+                f"{found}, as in line {lines[0]}. A spreadsheet has rounded this number, so different people may "
+                "have the same id. Export the column again as text"
             )
         if len(lines) == self._most:
             raise ValueError(
@@ -245,9 +245,9 @@ class _People:
                 pairs.append((other, line))
         if pairs:
             yield (
-                f"{len(pairs):,} of the people differ from another person only in leading zeros, separators or "
-                f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Spell each person in one way, or "
-                "the noise is too small to hide that person"
+                f"{len(pairs):,} of the person ids differ from another id only in leading zeros, separators or "
+                f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Use one spelling for each person, "
+                "because otherwise the noise is too small to hide that person"
             )
         if self.lines and _FOOTER.match(last := next(reversed(self.lines))):
             yield f"line {self.lines[last][0]} counts as a person, but looks like a total or a note. Check this line"

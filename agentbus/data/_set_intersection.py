@@ -142,7 +142,7 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     blinder = Blinder(asyncio.to_thread)
     warnings = entry_warnings(ours)
     if marked := len(MARKERS & ours.keys()):  # They are sent, because the owner may have NA as a real entry.
-        warnings.append(f"{marked} of the entries are words such as NULL, which owners leave out. Remove them")
+        warnings.append(f"{marked} of the entries are words such as NULL, which owners ignore. Remove them")
     for warning in warnings:
         node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
     began_s = asyncio.get_running_loop().time()

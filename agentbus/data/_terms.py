@@ -149,9 +149,9 @@ class Terms:
         header: The number of the line on which the header starts, counted from 1. By default, the header is the first
             of the first 50 lines that names all required columns.
         missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Words such as ``NULL``,
-            ``NA`` and ``#N/A`` are missing too, unless they are among a column's categories. If such a word is a real
-            `person`, give an empty list, or a list that includes ``""``. Only the listed words are then missing there.
-            A listed number applies to all of `columns`, but not to `person`.
+            ``NA`` and ``#N/A`` also count as missing, unless they are among a column's categories. If such a word is
+            a real id in the column `person`, pass an empty list, or a list that includes ``""``. Only the listed words
+            then count as missing in that column. A listed number applies to all of `columns`, but not to `person`.
         one_row_per_line: Whether each line below the header is one row, so that no row can change how other rows are
             read. A cell with a line break is then refused. By default, such a cell causes a warning.
 

@@ -29,7 +29,7 @@ _LENGTH = re.compile(r"[<,]\s*length=(\d{1,18})")
 _BGZF_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000000")
 """The empty block that ends each complete file of bgzip."""
 _chromosome_key = lru_cache(1024)(chromosome_key)
-_OTHER_LENGTH = "{count:,} of the ##contig lines have another length than in {assembly}. Check the assembly"
+_OTHER_LENGTH = "{count:,} of the ##contig lines have a length that does not match {assembly}. Check the assembly"
 _BEYOND_END = "{count:,} of the positions are beyond the end of their chromosome in {assembly}. Check the assembly"
 _OTHER_LETTERS = "{count:,} of the alleles have letters other than A, C, G, T and N, and are left out"
 
@@ -134,7 +134,7 @@ def _carriers(
                 doubts[_OTHER_LENGTH] += _has_other_length(name, text, assembly)
             elif text and not text.startswith("##"):
                 if cells[0] == "#CHROM":
-                    raise ValueError("it is a second header, as in joined files, which must be given separately")
+                    raise ValueError("it is a second header. Pass several files separately instead of joining them")
                 if len(cells) != width:
                     raise ValueError(f"it has {len(cells)} columns, but the header has {width}")
                 content.chromosomes.add(name := _chromosome_key(cells[0], assembly))

@@ -61,7 +61,7 @@ class WeightChanges:
         ):
             return True
         self._warn(
-            "the list federation.weights no longer fits the model, so its new items are ignored. Keep the number and "
-            "the shapes of the arrays, or change a copy of the list"
+            "the list federation.weights no longer matches the model, so its new items are ignored. Keep the number "
+            "and the shapes of the arrays, or change a copy of the list"
         )
         return False

@@ -96,8 +96,8 @@ async def propose(
             acknowledged the proposal within that time, or there is still no decision 30 s after the deadline. Repeat
             the call with the same `id`, or use `outcome_of`.
         Refused: The member has used the `id` for other content or with an earlier key, or already has 1,000 open
-            proposals. The clerk also refuses if its store is full, or if it is too old to support `id`. See the
-            error's `reason`.
+            proposals. The clerk also refuses if its store is full, or if it is too old to support `id`. The error's
+            `reason` identifies the cause.
         ConfigurationError, PayloadTooLarge: An argument is invalid.
     """
     check_duration("deadline_s", deadline_s := number("deadline_s", deadline_s))

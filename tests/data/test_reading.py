@@ -87,8 +87,8 @@ def test_words_for_missing_values_are_not_entries(tmp_path):
         ("4.711", "thousands"),
         ("#DIV/0!", "spreadsheet"),
         ("a\0", "control"),
-        ("'0471", "marks text"),
-        ('="0471"', "marks text"),
+        ("'0471", "mark text"),
+        ('="0471"', "mark text"),
     ],
 )
 def test_an_entry_that_an_export_has_changed_causes_a_warning(tmp_path, entry, cause):

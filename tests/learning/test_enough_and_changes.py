@@ -94,6 +94,6 @@ def test_a_list_of_weights_that_no_longer_fits_is_ignored_with_a_warning():
         federation = Federation(node, [np.zeros(1)], name="toys")
         async for _ in federation.rounds(2):
             federation.weights[0] = np.zeros(5)
-        return federation.weights[0].tolist(), sum("no longer fits" in entry["event"] for entry in sim.logs)
+        return federation.weights[0].tolist(), sum("no longer matches" in entry["event"] for entry in sim.logs)
 
     assert simulate({"a": Judges(1)}, work) == ([2], 2)

@@ -55,7 +55,7 @@ async def _ls(arguments: Namespace) -> None:
     if not offers:
         output.note(
             f"no owner has answered in realm {arguments.realm!r}. An owner that cannot renew its lease does not "
-            "answer, so check the logs of your owners before you start another"
+            "answer, so check the logs of your owners before you start another owner"
         )
     elif arguments.json:
         for owner, offer in offers:

@@ -25,8 +25,8 @@ def add_format(parser: ArgumentParser) -> None:
         "--missing",
         action="append",
         metavar="TEXT",
-        help="a cell that is not an entry; repeatable (NULL, NA, #N/A and similar words are not entries either, "
-        "unless you also give --missing '')",
+        help="a cell value to treat as missing; repeatable (NULL, NA, #N/A and similar words also count as missing, "
+        "unless you add --missing '')",
     )
     add(
         "--one-row-per-line",
