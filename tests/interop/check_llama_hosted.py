@@ -6,6 +6,7 @@ import pytest
 
 from agentbus import Agent, Node
 from agentbus.conversations import Ask, Budget, Part, ScriptedServer, tool
+from agentbus.conversations.hosting._history import PROGRESS
 from agentbus.conversations.sessions import read_session
 from agentbus.errors import BudgetExceeded
 from tests.hosting.frameworks import FRAMEWORKS, hosting, parts_of, say
@@ -34,7 +35,7 @@ async def test_a_session_streams_continues_and_ends_at_its_budget(server, framew
         with pytest.raises(BudgetExceeded):
             await say(node, "And of Spain?")
         stored = await read_session(node.transport, node.subjects.realm, "support", "anna")
-        assert [each.role for each in stored] == ["user", "assistant"] * 2
+        assert [each.role for each in stored if each.text != PROGRESS] == ["user", "assistant"] * 2
 
 
 async def test_a_tool_is_called_over_the_bus(server, framework):
