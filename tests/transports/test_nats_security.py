@@ -207,3 +207,17 @@ async def test_a_subscription_too_many_is_told(nats_servers: Servers, connect: C
         transport.subscribe(f"a.{number}", Heard())
     with pytest.raises(Unauthorized, match=r"accepts no more subscriptions .*max_subscriptions"):
         await transport.flush()
+
+
+async def test_a_server_that_closes_after_its_info_is_not_blamed_on_the_credentials(authority: Path) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(authority / "cert.pem", authority / "key.pem")
+
+    def greet_and_close(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b'INFO {"version":"2.15.1","max_payload":1048576,"tls_required":true}\r\n')
+        writer.close()
+
+    async with await asyncio.start_server(greet_and_close, "127.0.0.1", 0, ssl=context) as server:
+        url = f"tls://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        with pytest.raises(NotConnected):
+            await NatsTransport(url, tls=trusting(authority), tls_first=True).connect(timeout_s=0.5)

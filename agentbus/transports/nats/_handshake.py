@@ -127,6 +127,8 @@ class _Handshake(Client):
         reader, writer = transport._io_reader, transport._io_writer  # pyright: ignore[reportPrivateUsage]
         assert reader is not None
         assert writer is not None
+        if writer.is_closing():
+            raise _closed(self._server.where)
         link = _ClientConnection(self, self._server.where, dict(self._server_info), interests, owner)
         early = bytes(reader._buffer)  # pyright: ignore
         link.take_over(writer.transport, early)  # pyright: ignore[reportArgumentType]  # it can also read
@@ -168,6 +170,8 @@ class _Handshake(Client):
         transport = self._transport
         assert isinstance(transport, TcpTransport)
         writer = transport._io_writer  # pyright: ignore[reportPrivateUsage]
+        if writer is not None and writer.is_closing():  # A closed TLS transport has lost its attributes.
+            raise _closed(self._server.where)
         if self._server.secure and (writer is None or writer.get_extra_info("ssl_object") is None):
             raise _no_tls(self._server.where)  # nats-py 2.17 detects this itself
         if writer is not None and writer.get_extra_info("ssl_object") is not None:
@@ -229,7 +233,7 @@ async def open_link(
         async with asyncio.timeout(timeout_s), cancellations_kept():
             await client.open(endpoint, name, context, timeout_s)
         if not client.is_connected:
-            raise NotConnected(f"{server.where} closed the connection during the handshake. Check the server's log.")
+            raise _closed(server.where)
         link = client.take_over(interests, owner)
         done = True
         return link
@@ -284,6 +288,10 @@ def _unreachable(error: OSError, where: str, *, identity: bool) -> Exception:
     own = not identity and where.startswith(("127.", "localhost:", "[::1]:"))
     hint = "check the address, or leave the URL out to start an embedded server" if own else "or check the address"
     return NotConnected(f"{where} can't be reached ({error}): start a nats-server there, {hint}")
+
+
+def _closed(where: str) -> NotConnected:
+    return NotConnected(f"{where} closed the connection during the handshake. Check the server's log.")
 
 
 def _no_tls(where: str) -> TlsRefused:
