@@ -5,6 +5,7 @@ process works on it. A tab that has lost its process is an *orphan*, and stays o
 still pay.
 
 Invariant: a total is acknowledged only while the record is open, and the record is closed before the rest is released.
+The rest is released only after the chain has confirmed that the total is collected.
 """
 
 from __future__ import annotations
@@ -122,7 +123,7 @@ class Settlement:
             await asyncio.gather(*(self.close(ctx, name) for name in due[start : start + AT_ONCE]))
 
     async def stop(self, ctx: Context, paid: Iterable[bytes], unpaid: Iterable[bytes]) -> None:
-        """Send all transactions without waiting for one another, because a stop has only a few seconds."""
+        """Settle all tabs at once, because a stop has only a few seconds."""
         stop_at = asyncio.get_running_loop().time() + STOP_S
         release = dict.fromkeys([*paid, *self._due(ctx)], True) | dict.fromkeys(unpaid, False)
         await asyncio.gather(*(self.close(ctx, name, stop_at=stop_at, release=each) for name, each in release.items()))
@@ -173,12 +174,15 @@ class Settlement:
         elif total > state.collected:
             async with self._unless(name, lambda later: later.collected >= total):
                 await contract.collect(name, total, signature, wait=wait)
+            # A nonce cannot order the release: if the chain's node drops the collect, another transaction replaces it.
+            if stop_at is not None and not await self._reaches(name, lambda later: later.collected >= total, stop_at):
+                return
         if not release:
             return
         if state.seller == contract.chain.address and state.amount > max(total, state.collected):
             async with self._unless(name, _is_empty):
                 await self._release(ctx, name, state.buyer, wait=wait)
-        if stop_at is None or await self._is_empty_by(name, stop_at):
+        if stop_at is None or await self._reaches(name, _is_empty, stop_at):
             await self._retire(name, time.time() if state.expiry else 0.0)
 
     @asynccontextmanager
@@ -207,11 +211,12 @@ class Settlement:
         if record.settled != settled:
             await asyncio.to_thread(self.folder.write_record, name, replace(record, settled=settled))
 
-    async def _is_empty_by(self, name: bytes, deadline: float) -> bool:
+    async def _reaches(self, name: bytes, done: Callable[[ChannelState], bool], deadline: float) -> bool:
+        """Return whether the tab's confirmed state satisfies `done` before the deadline."""
         with suppress(TimeoutError):
             async with asyncio.timeout_at(deadline):
                 while True:
-                    if _is_empty(await self._contract.state(name, confirmed=True)):
+                    if done(await self._contract.state(name, confirmed=True)):
                         return True
                     await asyncio.sleep(0.25)
         return False

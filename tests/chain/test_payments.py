@@ -291,6 +291,20 @@ async def test_a_stopping_seller_is_paid_and_settles_all_tabs(evm, market, url):
 
 
 @pytest.mark.slow
+async def test_a_stopping_seller_releases_nothing_if_its_collect_is_lost(evm, market, url, monkeypatch):
+    async with market.lender(url) as old, market.tab(url, 4) as tab:
+        with monkeypatch.context() as patch:
+            patch.setattr(_settlement, "STOP_S", 0.3)
+            patch.setattr(_settlement.TabsContract, "collect", lambda *_, **__: asyncio.sleep(0))  # It never runs.
+            await old.stop()
+        assert await market.tabs() == [(1000, 0)]
+        async with market.lender(url):
+            await tab._close()
+            await settled(evm, market, 3)
+    assert (tab.paid, await market.tabs()) == (40, [(40, 40)])
+
+
+@pytest.mark.slow
 async def test_a_restarted_seller_acknowledges_a_tab_from_its_folder(evm, market, url, monkeypatch):
     monkeypatch.setattr(_seller.Seller, "_receive_last_payments", lambda *_: asyncio.sleep(0))  # The buyer is away.
     async with market.lender(url) as old, market.tab(url, 4) as tab:
