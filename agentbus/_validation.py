@@ -63,10 +63,10 @@ def check_duration(name: str, seconds: float) -> None:
 def shown(given: object) -> str:
     """Format an invalid argument for an error message, on one line of limited length."""
     try:
-        told = " ".join(repr(given).split())
+        one_line = " ".join(repr(given).split())
     except Exception:  # for example, Python refuses to format an int of more than 4,300 digits
         return f"(a value of type {type(given).__name__})"
-    return told if len(told) <= _LONGEST else f"{told[:_LONGEST]}..."
+    return one_line if len(one_line) <= _LONGEST else f"{one_line[:_LONGEST]}..."
 
 
 def plain(given: object) -> object:

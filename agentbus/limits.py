@@ -146,8 +146,8 @@ class Bucket:
         self._untold += count
         if self._at - self._told_at < TELL_S:
             return 0
-        told, self._untold, self._told_at = self._untold, 0, self._at
-        return told
+        total, self._untold, self._told_at = self._untold, 0, self._at
+        return total
 
     def retry_s(self) -> float:
         """Return the seconds until the next message would pass, as of the last `take`."""

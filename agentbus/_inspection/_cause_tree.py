@@ -99,32 +99,32 @@ class CauseTree:
 
 def records(chain: Chain, tree: CauseTree) -> Iterator[Mapping[str, Any]]:
     """Yield the messages as JSON records. A message that no node has stored has only its ID and its replies."""
-    for here, _, _ in tree.branches(tree.size):
-        facts = {"id": here, "wanted": here == tree.wanted, "sender": sender_of(here)}
-        message = chain.messages.get(here)
-        answers = [{"agent": sender_of(answer.id), **answer._asdict()} for answer in chain.answers(here)]
+    for message_id, _, _ in tree.branches(tree.size):
+        facts = {"id": message_id, "wanted": message_id == tree.wanted, "sender": sender_of(message_id)}
+        message = chain.messages.get(message_id)
+        answers = [{"agent": sender_of(answer.id), **answer._asdict()} for answer in chain.answers(message_id)]
         if message is None:
             yield {**facts, "known": False, "answers": answers}
             continue
         budget, owner = _budget(message)
-        told = {**message._asdict(), "budget": budget, "budget_owner": owner}
-        yield {**facts, "known": True, **told, "node": chain.nodes[here], "answers": answers}
+        fields = {**message._asdict(), "budget": budget, "budget_owner": owner}
+        yield {**facts, "known": True, **fields, "node": chain.nodes[message_id], "answers": answers}
 
 
 def rows(chain: Chain, tree: CauseTree, realm: str, limit: int) -> Iterator[tuple[str, str, str, str]]:
     """Yield the messages as rows for `COLUMNS`."""
-    for here, lasts, hidden in tree.branches(limit):
+    for message_id, lasts, hidden in tree.branches(limit):
         above = "".join("   " if last else "│  " for last in lasts[:-1])
         lead = above + ("└─ " if lasts[-1] else "├─ ") if lasts else ""
         below = above + ("   " if lasts[-1] else "│  ") if lasts else ""
         if hidden:
             yield "", f"{lead}{hidden:,} more, and what they have caused", "", ""
             continue
-        mark = WANTED if here == tree.wanted else ""
-        message, answers = chain.messages.get(here), chain.answers(here)
+        mark = WANTED if message_id == tree.wanted else ""
+        message, answers = chain.messages.get(message_id), chain.answers(message_id)
         at = "" if message is None else _time(message.at_us)
-        said = _unkept(here, answers) if message is None else _sentence(message, realm)
-        yield at, f"{lead}{said}{mark}", here, _ended(message, answers)
+        description = _unkept(message_id, answers) if message is None else _sentence(message, realm)
+        yield at, f"{lead}{description}{mark}", message_id, _ended(message, answers)
         for answer in answers[:ANSWERS] if len(answers) > 1 else ():
             yield _time(answer.at_us), f"{below}. {sender_of(answer.id)}", answer.id, _outcome(message, answer)
         if len(answers) > ANSWERS:
@@ -142,22 +142,22 @@ def _sentence(message: SentMessage, realm: str) -> str:
     sender = sender_of(message.id)
     match kind:
         case "to" if message.type == AWARD:
-            said = f"{sender} awards the job to {to}"
+            sentence = f"{sender} awards the job to {to}"
         case "to":
-            said = f"{sender} {'asks' if message.asks else 'tells'} {to}: {message.type}"
+            sentence = f"{sender} {'asks' if message.asks else 'tells'} {to}: {message.type}"
         case "any" | "all":
-            said = f"{sender} asks {kind}: {message.type}"
+            sentence = f"{sender} asks {kind}: {message.type}"
         case "call":
-            said = f"{sender} calls for bids: {to.replace('-', '.')}"
+            sentence = f"{sender} calls for bids: {to.replace('-', '.')}"
         case "ev" | "log":
-            said = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
-            said += f" to {topic}" if topic else ""
+            sentence = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
+            sentence += f" to {topic}" if topic else ""
         case "does":  # This is an activity, not a message. See `agentbus.conversations._call_recording`.
-            said = f"{sender} {place}"
+            sentence = f"{sender} {place}"
         case _:
-            said = f"{sender} sends {message.type}"
+            sentence = f"{sender} sends {message.type}"
     budget, owner = _budget(message)
-    return f"{said}, budget {budget}{f' of {owner}' * bool(owner)}" if budget else said
+    return f"{sentence}, budget {budget}{f' of {owner}' * bool(owner)}" if budget else sentence
 
 
 def _budget(message: SentMessage) -> tuple[str, str]:

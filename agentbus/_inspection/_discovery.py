@@ -127,9 +127,12 @@ def read_reply_origin(answer: bytes) -> ReplyOrigin:
 
 def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[Service]:
     """Return each service that replied once, sorted by realm, name and node."""
-    told = {body["id"]: body for body in map(_object, infos) if _text(body, "id")}
-    counts = {body["id"]: body for body in map(_object, statistics) if _text(body, "id")}
-    services = [_service(told.get(identity, {}), counts.get(identity, {})) for identity in {**told, **counts}]
+    info_by_id = {body["id"]: body for body in map(_object, infos) if _text(body, "id")}
+    statistics_by_id = {body["id"]: body for body in map(_object, statistics) if _text(body, "id")}
+    services = [
+        _service(info_by_id.get(identity, {}), statistics_by_id.get(identity, {}))
+        for identity in {**info_by_id, **statistics_by_id}
+    ]
     return sorted(services, key=lambda service: (service.realm, service.name, service.node, service.id))
 
 
@@ -193,7 +196,9 @@ def _value(kind: type[V], body: Mapping[str, Any]) -> V:
     return kind(**found)
 
 
-def _endpoint(body: Mapping[str, Any], service: Mapping[str, Any], told: Mapping[str, Any]) -> ServiceEndpoint:
+def _endpoint(
+    body: Mapping[str, Any], service: Mapping[str, Any], service_metadata: Mapping[str, Any]
+) -> ServiceEndpoint:
     metadata = _mapping(body, "metadata")
     return ServiceEndpoint(
         name=_text(body, "name"),
@@ -202,7 +207,7 @@ def _endpoint(body: Mapping[str, Any], service: Mapping[str, Any], told: Mapping
         reply=_text(metadata, "reply"),
         any_subject=_text(metadata, "any_subject"),
         service=_text(service, "name"),
-        frames=_text(told, "framework") == "agentbus",
+        frames=_text(service_metadata, "framework") == "agentbus",
     )
 
 
@@ -295,13 +300,13 @@ class Census:
 
     def add(self, body: bytes) -> None:
         """Count a ``$SRV`` reply from any framework."""
-        told = read_reply_origin(body)
-        if told.agents:
-            key = told.realm, told.node, told.epoch
-            roll = self.rolls.setdefault(key, NodeReplies(told.realm, told.node))
-            roll.agents = max(roll.agents, told.agents)
-            roll.answered.add(told.id)
-            (self._incomplete.add if roll.missing else self._incomplete.discard)(key)
+        origin = read_reply_origin(body)
+        if origin.agents:
+            key = origin.realm, origin.node, origin.epoch
+            node_replies = self.rolls.setdefault(key, NodeReplies(origin.realm, origin.node))
+            node_replies.agents = max(node_replies.agents, origin.agents)
+            node_replies.answered.add(origin.id)
+            (self._incomplete.add if node_replies.missing else self._incomplete.discard)(key)
 
     @property
     def complete(self) -> bool:

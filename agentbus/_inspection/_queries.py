@@ -93,10 +93,10 @@ class CommandConnection:
             answer = await inbox.next(idle_s)
             if answer is None:
                 raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s. Wait longer with --timeout")
-            reply, told = answer
-            if told.get("Status") == "401" and not reply:
-                raise Unauthorized(told.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
-            if told.get("Status") == "503" and not reply:
+            reply, reply_headers = answer
+            if reply_headers.get("Status") == "401" and not reply:
+                raise Unauthorized(reply_headers.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
+            if reply_headers.get("Status") == "503" and not reply:
                 raise NoResponders(
                     f"there is no subscriber on {subject!r}. Check that the agent is running in this realm"
                 )
@@ -168,6 +168,6 @@ async def find_chain(link: CommandConnection, realm: str, message_id: str, timeo
     """Ask all nodes for the chain that a message belongs to."""
     chain, subject = Chain(message_id), Subjects(realm).why()
     while questions := chain.questions():
-        for told in await asyncio.gather(*(link.collect(subject, each, timeout_s=timeout_s) for each in questions)):
-            chain.take(told)
+        for replies in await asyncio.gather(*(link.collect(subject, each, timeout_s=timeout_s) for each in questions)):
+            chain.take(replies)
     return chain

@@ -43,16 +43,16 @@ async def in_loop(port: Port, say: Callable[[], Coroutine[Any, Any, T]]) -> T:
     if get_ident() == port.bus.thread and not loop.is_closed():  # two loops cannot run in one thread
         raise OtherLoop(_belongs(port.source, "does not run now"))
 
-    async def there() -> T:
+    async def call_in_loop() -> T:
         return await say()
 
-    saying = there()
+    coroutine = call_in_loop()
     try:
-        said = asyncio.run_coroutine_threadsafe(saying, loop)
+        future = asyncio.run_coroutine_threadsafe(coroutine, loop)
     except RuntimeError:
-        saying.close()
+        coroutine.close()
         raise OtherLoop(_belongs(port.source, "has ended")) from None
-    return await asyncio.wrap_future(said)
+    return await asyncio.wrap_future(future)
 
 
 def _belongs(source: str, which: str) -> str:

@@ -170,8 +170,8 @@ class _ReplyStream(Generic[R]):
         try:
             if arrivals is None:
                 raise SchemaMismatch("a chunk exceeds the broker's size limit, and this node has no content store")
-            told = read_large(reference)
-            payload = await arrivals.fetch(told)
+            large_message = read_large(reference)
+            payload = await arrivals.fetch(large_message)
         except asyncio.CancelledError:
             reading.items.appendleft((flow, LARGE_TYPE, reference))
             raise
@@ -181,7 +181,7 @@ class _ReplyStream(Generic[R]):
         flow.taken += len(payload) >> 12
         if flow.taken >= flow.next:
             call.took(flow)
-        return parse_reply(self._kind, self._name, told.type, payload)
+        return parse_reply(self._kind, self._name, large_message.type, payload)
 
     async def _next(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:
         """Like `_taken`, but from any thread. Returns ``(None, None)`` if no more items will arrive."""

@@ -99,8 +99,8 @@ class Rounds:
         for machine in self.machines.values():
             machine.handle(Peers(lives), 0.0)
 
-    def _deliver(self, said: list[list[Effect]]) -> None:
-        waiting = deque(effect for effects in said for effect in effects)
+    def _deliver(self, effect_lists: list[list[Effect]]) -> None:
+        waiting = deque(effect for effects in effect_lists for effect in effects)
         while waiting:
             effect = waiting.popleft()
             self.sent += 1

@@ -284,16 +284,16 @@ class Delegation(RequestCall, Generic[R]):
     def _let_go(self) -> None:
         """Stop waiting for replies, except for the chunks of a winner that has started to stream its result."""
         bus = self._port.bus
-        speaks = {self._speakers.get(name) for name in self._machine.done}
+        streaming_calls = {self._speakers.get(name) for name in self._machine.done}
         bus.calls.remove(self)
-        for heard, *_ in self._awards.values():
-            if isinstance(heard, StreamingCall) and heard in speaks:
+        for award_call, *_ in self._awards.values():
+            if isinstance(award_call, StreamingCall) and award_call in streaming_calls:
                 continue
-            if not heard.over:
-                bus.lookout.leave(heard)
-            if isinstance(heard, StreamingCall):
-                heard.end()
-            bus.calls.remove(heard)
+            if not award_call.over:
+                bus.lookout.leave(award_call)
+            if isinstance(award_call, StreamingCall):
+                award_call.end()
+            bus.calls.remove(award_call)
         for name in self._machine.accepted:
             bus.shared(JobRecords).end(name, self)
 
@@ -482,14 +482,14 @@ class Delegation(RequestCall, Generic[R]):
         Raises `SchemaMismatch` or `InvalidBid`.
         """
         try:
-            told = Subcontracted.FromString(payload)
-            by = check_name(told.by, "agent")
+            subcontracted = Subcontracted.FromString(payload)
+            subcontractor = check_name(subcontracted.by, "agent")
         except (DecodeError, SubjectError) as error:
             raise SchemaMismatch(f"not a {SUBCONTRACTED}: {error}") from None
-        if wrong := invalid("the payment to", told.payment, None, name_of(bidder)):
+        if wrong := invalid("the payment to", subcontracted.payment, None, name_of(bidder)):
             raise wrong
-        self._subcontracts[bidder] = PeerId(by, told.by_epoch), told.payment
-        return told.type, told.result
+        self._subcontracts[bidder] = PeerId(subcontractor, subcontracted.by_epoch), subcontracted.payment
+        return subcontracted.type, subcontracted.result
 
     def expire(self) -> None:
         """Handle a deadline of the state machine, and check whether the winners are alive."""
@@ -509,24 +509,26 @@ class Delegation(RequestCall, Generic[R]):
     def _check(self, bidder: str, now: float) -> None:
         """Check the standing and the heartbeats of a winner that is working."""
         bus = self._port.bus
-        heard, inbox, sent_s, _ = self._awards[bidder]
+        award_call, inbox, sent_s, _ = self._awards[bidder]
         if self._is_quarantined(bidder):
             self._cancel(bidder)
-            heard.fail(quarantine_error(name_of(bidder)))
+            award_call.fail(quarantine_error(name_of(bidder)))
             return
         was_denied: Callable[[str], bool] | None = getattr(bus.transport, "was_denied", None)
-        if inbox and heard.responders is None and was_denied is not None and was_denied(inbox):
+        if inbox and award_call.responders is None and was_denied is not None and was_denied(inbox):
             self._award_by_name(bidder)
             return
         if self._patient:
             blind = not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S
-            beats = any(each.heard_s >= self._checked_s for each in (heard.responders or {}).values())
-            if blind or beats or heard.arriving:  # silence does not count while this node is disconnected or blocked
+            has_heartbeat = any(each.heard_s >= self._checked_s for each in (award_call.responders or {}).values())
+            if (
+                blind or has_heartbeat or award_call.arriving
+            ):  # silence does not count while this node is disconnected or blocked
                 self.heard(bidder)
-        if inbox and heard.responders is None and not heard.arriving and now - sent_s >= SILENCE_S:
+        if inbox and award_call.responders is None and not award_call.arriving and now - sent_s >= SILENCE_S:
             # The winner has sent no heartbeat yet. Monitor its node, because a ping to its name may reach another copy.
             peer = peer_of(bidder)
-            bus.lookout.meet(heard, peer.name, peer.epoch, inbox, sent_s)
+            bus.lookout.meet(award_call, peer.name, peer.epoch, inbox, sent_s)
 
     def _award_by_name(self, bidder: str) -> None:
         """Repeat an award that the broker has rejected. Permissions for earlier releases allow only names."""
@@ -586,17 +588,17 @@ class Delegation(RequestCall, Generic[R]):
         what, timeout_s, asking = f"{self._name} to {name!r}", effect.timeout_s, TIMED
         port.bus.shared(JobRecords).begin(bidder, self)
         if self._spoken is None:
-            heard: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
+            award_call: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
             reading = _StreamedResult(self, bidder)
-            heard = StreamingCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
-            self._speakers[bidder] = heard
+            award_call = StreamingCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
+            self._speakers[bidder] = award_call
             asking = IN_TIME if timeout_s < inf else IN_PARTS
-        heard.port = port
-        self._awards[bidder] = _SentAward(heard, inbox, self._time(), effect)
+        award_call.port = port
+        self._awards[bidder] = _SentAward(award_call, inbox, self._time(), effect)
         try:
-            port.ask(self._route(message, name, inbox, asking), message, heard, timeout_s, cause)
+            port.ask(self._route(message, name, inbox, asking), message, award_call, timeout_s, cause)
         except AgentBusError as error:
             self.happened(Fell(bidder, error))
 

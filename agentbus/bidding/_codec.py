@@ -109,8 +109,8 @@ def rejection_of(payload: bytes) -> ClosedCall:
         message = Rejection.FromString(payload)
     except DecodeError:
         return ClosedCall(-1, None)
-    told = message.HasField("price") and not invalid("the price", message.price)
-    return ClosedCall(message.call, message.price if told else None)
+    has_valid_price = message.HasField("price") and not invalid("the price", message.price)
+    return ClosedCall(message.call, message.price if has_valid_price else None)
 
 
 def bid_of(bidder: str, payload: bytes) -> tuple[Bid, str]:

@@ -176,10 +176,10 @@ def invalid(what: str, number: object, most: float | None = None, whose: str = "
     if whose:
         what = f"{what} {whose!r}"
     try:
-        told = repr(number)[:LONGEST]
+        number_text = repr(number)[:LONGEST]
     except Exception:  # for example, Python refuses to format an int of more than 4,300 digits
-        told = f"an {type(number).__name__} that cannot be printed"
-    return InvalidBid(f"{what} is {told}: it has to be a number from 0{limit}")
+        number_text = f"an {type(number).__name__} that cannot be printed"
+    return InvalidBid(f"{what} is {number_text}: it has to be a number from 0{limit}")
 
 
 class Negotiation:

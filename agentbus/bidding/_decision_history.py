@@ -137,8 +137,8 @@ class DecisionHistory:
 def written(node: str, entry: DecisionRecord) -> bytes:
     """Encode a decision as the JSON that a node sends in reply to a query."""
     facts = {name: _plain(fact) for name, fact in entry.facts.items()}
-    told = {"job": job_id(entry.key), "at_us": entry.at_us, "node": node, "agent": entry.agent, "what": entry.what}
-    return json.dumps({**told, "facts": facts}).encode()
+    fields = {"job": job_id(entry.key), "at_us": entry.at_us, "node": node, "agent": entry.agent, "what": entry.what}
+    return json.dumps({**fields, "facts": facts}).encode()
 
 
 def _plain(fact: Any) -> Any:

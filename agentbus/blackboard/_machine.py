@@ -169,12 +169,12 @@ class Gossip:
         for writer, ahead_ms in self._refused.items():
             yield Send(writer, self._packet(kind=PacketKind.BEAT, ahead_ms=ahead_ms))
         self._refused = {}
-        told = self._rng.sample(self._others, min(self.config.fanout, len(self._others)))
+        targets = self._rng.sample(self._others, min(self.config.fanout, len(self._others)))
         news = next(self._chunks(self._take_news()), list[Item]())
-        for which in (item.id for item in news):
-            self._told(which)
+        for item_id in (item.id for item in news):
+            self._told(item_id)
         root: int | None = self.board.root
-        for to in told:
+        for to in targets:
             if news or root is not None:
                 yield Send(to, self._packet(kind=PacketKind.BEAT, items=news, root=root))
             root = None

@@ -54,8 +54,8 @@ def settle(arguments: Namespace) -> None:
     if "default_realm" not in arguments:
         return  # This command does not connect to a broker.
     given = {name: getattr(arguments, name) for name in ("identity", "url", "realm")}
-    told = {name: value for name, value in given.items() if value and not (name == "url" and "@" in value)}
-    arguments.link = tuple(word for name, value in told.items() for word in (f"--{name}", value))
+    options = {name: value for name, value in given.items() if value and not (name == "url" and "@" in value)}
+    arguments.link = tuple(word for name, value in options.items() for word in (f"--{name}", value))
     file = arguments.identity or os.environ.get(IDENTITY)
     arguments.identity, arguments.identity_file = None, file or None
     arguments.realm = arguments.realm or arguments.default_realm

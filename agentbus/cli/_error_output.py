@@ -41,8 +41,8 @@ def report(error: AgentBusError, *, as_json: bool) -> None:
     """Print the error's type and text."""
     kind = "" if isinstance(error, UsageError) else type(error).__name__
     if as_json:
-        told = {"error": kind or "UsageError", "text": str(error), "retryable": error.retryable}
-        print(json_text(told, ensure_ascii=True), file=sys.stderr)
+        fields = {"error": kind or "UsageError", "text": str(error), "retryable": error.retryable}
+        print(json_text(fields, ensure_ascii=True), file=sys.stderr)
         return
     # Spaces inside a line stay, because they may belong to a name or to a suggested command.
     lines = (line.strip(" \t\r") for line in str(error).split("\n"))

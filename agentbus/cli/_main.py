@@ -102,8 +102,8 @@ def main(words: Sequence[str] | None = None) -> int:
 
 def _guarded(words: Sequence[str]) -> int:
     try:
-        if told := _told_at_once(words):
-            print(told)
+        if outcome := _told_at_once(words):
+            print(outcome)
             sys.stdout.flush()
             return 0
         execute, arguments = parse(words)
@@ -111,12 +111,12 @@ def _guarded(words: Sequence[str]) -> int:
     except SystemExit as ended:  # argparse has printed the help or a usage error.
         status = ended.code if isinstance(ended.code, int) else 1
     except (AgentBusError, ModuleNotFoundError) as error:
-        told = error if isinstance(error, AgentBusError) else not_installed(error)
-        if told is None:
+        outcome = error if isinstance(error, AgentBusError) else not_installed(error)
+        if outcome is None:
             raise
         if "--debug" in words:
             print_traceback(error)
-        report(told, as_json="--json" in words)
+        report(outcome, as_json="--json" in words)
         status = 2 if isinstance(error, UsageError) else 1
     sys.stdout.flush()  # Flush here, where the caller handles a broken pipe.
     return status

@@ -37,8 +37,8 @@ class SignatureStatus:
 
     def as_json(self) -> dict[str, Any]:
         """Return the fields that are not empty."""
-        told = {"state": self.state, "why": self.why, "node": self.node, "role": self.role, "key": self.key}
-        return {name: value for name, value in told.items() if value}
+        fields = {"state": self.state, "why": self.why, "node": self.node, "role": self.role, "key": self.key}
+        return {name: value for name, value in fields.items() if value}
 
     def as_text(self) -> str:
         if self.state == "verified":

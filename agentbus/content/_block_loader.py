@@ -122,8 +122,8 @@ class BlockLoader:
             return before
         await self.close()
         self._fetch = self._station.exchange.fetch(self._root, port=self._port, progress=progress)
-        for inbox, told in before.holders.items() if before is not None else ():
-            self._fetch.found(inbox, told)
+        for inbox, provider in before.holders.items() if before is not None else ():
+            self._fetch.found(inbox, provider)
         return self._fetch
 
     async def close(self) -> None:

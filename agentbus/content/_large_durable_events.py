@@ -107,7 +107,7 @@ class DurablePayloadStore:
             with suppress(AgentBusError):
                 await self._bus.transport.purge(self._streams.content_written, f"{self._prefix}{where}.*")
 
-    async def fetch(self, told: LargeMessage) -> bytes:
+    async def fetch(self, reference: LargeMessage) -> bytes:
         """Read the payload of a message.
 
         Raises:
@@ -118,23 +118,23 @@ class DurablePayloadStore:
         """
         pieces: list[bytes] = []
         size = 0
-        may_arrive = await self._may_arrive(told.store)  # first, because the payload can arrive between two reads
-        while size < told.size:
-            subject = f"{self._prefix}{told.store}.{len(pieces)}"
+        may_arrive = await self._may_arrive(reference.store)  # first, because the payload can arrive between two reads
+        while size < reference.size:
+            subject = f"{self._prefix}{reference.store}.{len(pieces)}"
             piece = await self._bus.transport.after(self._streams.content, subject, 0)
             if piece is None or not piece.body:
                 if may_arrive:
                     if len(self._missed_s) >= MAX_AWAITED:
                         self._missed_s.clear()
-                    self._missed_s.setdefault(told.store, self._bus.loop.time())
-                    raise ContentPending(f"the content of this {told.type} has not been copied to this site yet")
-                raise ContentNotFound(f"{self._streams.content} has dropped the content of this {told.type}")
+                    self._missed_s.setdefault(reference.store, self._bus.loop.time())
+                    raise ContentPending(f"the content of this {reference.type} has not been copied to this site yet")
+                raise ContentNotFound(f"{self._streams.content} has dropped the content of this {reference.type}")
             pieces.append(piece.body)
             size += len(piece.body)
-        self._missed_s.pop(told.store, None)
+        self._missed_s.pop(reference.store, None)
         payload = b"".join(pieces)
-        if size != told.size or await asyncio.to_thread(_address, payload) != told.root:
-            raise ContentInvalid(f"the content of this {told.type} was replaced by something else")
+        if size != reference.size or await asyncio.to_thread(_address, payload) != reference.root:
+            raise ContentInvalid(f"the content of this {reference.type} was replaced by something else")
         return payload
 
     async def _may_arrive(self, where: str) -> bool:

@@ -127,7 +127,7 @@ class LargeMessageStore:
 
     # -- receiving -------------------------------------------------------------------------------------------------
 
-    async def fetch(self, told: LargeMessage, subject: str) -> bytes:
+    async def fetch(self, reference: LargeMessage, subject: str) -> bytes:
         """Return the payload of a message from the local store, or else from the sender's node.
 
         Raises:
@@ -135,13 +135,13 @@ class LargeMessageStore:
             ContentInvalid: The payload does not match the size in the message.
             ContentStoreFull, ContentFailed, NotConnected, Closed: The download failed.
         """
-        if not told.holder:
-            return await self._kept.fetch(told)
-        key = told.root, told.size  # The size is part of the key because each fetch checks it.
+        if not reference.holder:
+            return await self._kept.fetch(reference)
+        key = reference.root, reference.size  # The size is part of the key because each fetch checks it.
         shared = self._fetches.get(key)
         if shared is None:  # Several agents of this node may receive the same message.
-            work = self._fetch(told, self._readers(subject))
-            name = f"{self._port.source}: fetch a {told.type}"
+            work = self._fetch(reference, self._readers(subject))
+            name = f"{self._port.source}: fetch a {reference.type}"
             shared = self._fetches[key] = _SharedFetch(self._bus.loop.create_task(work, name=name))
         shared.users += 1
         try:
@@ -152,18 +152,18 @@ class LargeMessageStore:
                 self._fetches.pop(key, None)
                 shared.task.cancel()
 
-    async def _fetch(self, told: LargeMessage, readers: tuple[str, ...]) -> bytes:
-        root, _ = Cid.read(told.root)
+    async def _fetch(self, reference: LargeMessage, readers: tuple[str, ...]) -> bytes:
+        root, _ = Cid.read(reference.root)
         station = self._station()
         store = await asyncio.to_thread(station.store)
-        found = await asyncio.to_thread(self._read, store, root, told.size, readers)
+        found = await asyncio.to_thread(self._read, store, root, reference.size, readers)
         if found is not None:
             return found
         fetch = station.exchange.fetch(root, port=self._port)
         try:
             await asyncio.sleep(0)  # A holder that is known from the start would get a longer time to come back.
-            if self._bus.subjects.is_inbox(told.holder):  # Otherwise the fetch queries for a holder.
-                fetch.found(told.holder, ProviderRecord(root, told.store, readers))
+            if self._bus.subjects.is_inbox(reference.holder):  # Otherwise the fetch queries for a holder.
+                fetch.found(reference.holder, ProviderRecord(root, reference.store, readers))
             await fetch.done()
         except (ContentNotFound, NotConnected):  # The sender or the broker is gone, so the message is lost.
             await fetch.close()
@@ -171,9 +171,11 @@ class LargeMessageStore:
             raise
         finally:
             await fetch.close()
-        found = await asyncio.to_thread(self._read, store, root, told.size, readers)
+        found = await asyncio.to_thread(self._read, store, root, reference.size, readers)
         if found is None:
-            raise ContentNotFound(f"a {told.type} was removed from the content store before it was read. Send it again")
+            raise ContentNotFound(
+                f"a {reference.type} was removed from the content store before it was read. Send it again"
+            )
         self._expires()
         return found
 

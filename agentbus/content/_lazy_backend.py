@@ -42,8 +42,8 @@ class LazyContentService:
         self._folder = folder
         self._process = os.getpid()
         self._station: ContentBackend | None = None
-        heard = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
-        self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in heard]
+        listeners = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
+        self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in listeners]
         self._timer: TimerHandle | None = None
         if answers and not bus.transport.url.startswith("memory:"):  # With memory://, all nodes are in this process.
             self._timer = bus.loop.call_later(REPLICAS_S, self.look_after_copies)

@@ -113,9 +113,9 @@ class Content:
         if wait_s is not None and replicas < 2:
             raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
         selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning, store=self._station.folder)
-        told = self._told(progress)
+        report_progress = self._told(progress)
         if only_hash:
-            return str(await address_of(source, selection, told, group=group))
+            return str(await address_of(source, selection, report_progress, group=group))
         inputs = [await self._own_address(cid) for cid in _addresses(made_from)]
         terms = Tree(
             realm=bus.subjects.realm,
@@ -137,11 +137,11 @@ class Content:
             return str(root)
 
         def added(source: Path | Buffer | IO[bytes]) -> str:
-            return warned(add(addition, source, told, selection=selection))
+            return warned(add(addition, source, report_progress, selection=selection))
 
         try:
             if isinstance(source, AsyncIterable):
-                cid = await asyncio.to_thread(warned, await add_stream(addition, source, told))
+                cid = await asyncio.to_thread(warned, await add_stream(addition, source, report_progress))
             elif isinstance(source, (Path, Buffer)):
                 cid = await asyncio.to_thread(added, source)
             else:

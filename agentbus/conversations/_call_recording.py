@@ -38,8 +38,8 @@ def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]
         facts["error"] = type(error).__name__ if isinstance(error, Exception) else "cancelled"
         raise
     finally:
-        told = ", ".join([what, *(f"{name} {fact}" for name, fact in facts.items())])
-        subject = f"{bus.subjects.realm}.does.{clip(told, LONGEST)}"
+        description = ", ".join([what, *(f"{name} {fact}" for name, fact in facts.items())])
+        subject = f"{bus.subjects.realm}.does.{clip(description, LONGEST)}"
         causes = [(cause, 1)] if isinstance(cause, Cause) else []
         bus.causes.sent(subject, Frame("", ctx.me, bus.epoch, hops, number, at_us, [b""], causes=causes))
         facts["message"] = ctx.message_id
@@ -101,7 +101,7 @@ class MeteredProvider:
                     }
 
 
-def _messages(said: Sequence[Said]) -> str:
+def _messages(history: Sequence[Said]) -> str:
     """Return the beginning of each message, in the JSON format of OpenTelemetry's conventions."""
-    messages = [{"role": each.role, "parts": [{"type": "text", "content": clip(each.text, 1000)}]} for each in said]
+    messages = [{"role": each.role, "parts": [{"type": "text", "content": clip(each.text, 1000)}]} for each in history]
     return json.dumps(messages, ensure_ascii=False)

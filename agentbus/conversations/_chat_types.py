@@ -167,21 +167,21 @@ def bytes_of(text: str) -> int:
     return len(text) if text.isascii() else len(text.encode("utf-8", "replace"))
 
 
-def size_of(said: Said) -> int:
+def size_of(message: Said) -> int:
     """Return the bytes that a message adds to a request."""
-    if said.withheld:
+    if message.withheld:
         return AROUND
-    size = bytes_of(said.text) + AROUND
-    if said.calls or said.extra or said.images:
-        size += sum(bytes_of(call.name + call.arguments) + AROUND for call in said.calls)
-        size += bytes_of(said.extra) + IMAGE * len(said.images)
+    size = bytes_of(message.text) + AROUND
+    if message.calls or message.extra or message.images:
+        size += sum(bytes_of(call.name + call.arguments) + AROUND for call in message.calls)
+        size += bytes_of(message.extra) + IMAGE * len(message.images)
     return size
 
 
-def request_size(said: Sequence[Said], offers: Sequence[ToolDefinition] = ()) -> int:
+def request_size(messages: Sequence[Said], offers: Sequence[ToolDefinition] = ()) -> int:
     """Return the bytes of a request. No token is shorter than a byte, so this is also an upper bound in tokens."""
     tools = sum(bytes_of(f"{offer.name}{offer.description}{offer.schema}") + AROUND for offer in offers)
-    return sum(map(size_of, said)) + tools
+    return sum(map(size_of, messages)) + tools
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,9 +192,9 @@ class Scale:
     tokens: int = 0
 
     @classmethod
-    def of(cls, said: Sequence[Said]) -> Scale:
+    def of(cls, messages: Sequence[Said]) -> Scale:
         """Return the scale of the latest count in a history. Without a count, a token has four bytes."""
-        return next((cls(*each.counted) for each in reversed(said) if all(each.counted)), cls())
+        return next((cls(*each.counted) for each in reversed(messages) if all(each.counted)), cls())
 
     @property
     def _per_byte(self) -> float:

@@ -185,55 +185,59 @@ class ContextFitter:
         return _with_shorter_answer(_with_shorter_results(self._draft, room), room)
 
 
-def shortened(said: Sequence[Said], room: int, *, drop: bool = True) -> tuple[list[Said], frozenset[int]]:
+def shortened(messages: Sequence[Said], room: int, *, drop: bool = True) -> tuple[list[Said], frozenset[int]]:
     """Fit a history into `room` bytes. Return the messages with truncated texts, and the positions to leave out."""
-    view = _with_shorter_results(said, room)
+    view = _with_shorter_results(messages, room)
     if request_size(view) <= room or not drop:
         return view, frozenset()
     view = _with_shorter_answer(view, room)
     return view, _dispensable(view, room)
 
 
-def _last_question(said: Sequence[Said]) -> int:
-    return max((position for position, each in enumerate(said) if each.role == "user"), default=0)
+def _last_question(messages: Sequence[Said]) -> int:
+    return max((position for position, each in enumerate(messages) if each.role == "user"), default=0)
 
 
-def _dispensable(said: Sequence[Said], room: int) -> frozenset[int]:
+def _dispensable(messages: Sequence[Said], room: int) -> frozenset[int]:
     """Return the positions of the messages to drop.
 
     Half of the room is freed, so that this is rarely necessary. The previous turn stays if it fits beside a summary,
     because the question often refers to it.
     """
-    sizes = list(map(size_of, said))
-    previous = _last_question(said[: _last_question(said)])
-    older = frozenset(position for position in oldest(said, sizes, room // 2) if position < previous)
-    return older | oldest(said, sizes, room * 5 // 6)
+    sizes = list(map(size_of, messages))
+    previous = _last_question(messages[: _last_question(messages)])
+    older = frozenset(position for position in oldest(messages, sizes, room // 2) if position < previous)
+    return older | oldest(messages, sizes, room * 5 // 6)
 
 
-def _with_shorter_answer(said: Sequence[Said], room: int) -> list[Said]:
+def _with_shorter_answer(messages: Sequence[Said], room: int) -> list[Said]:
     """Keep only the end of the previous answer if that answer fills the context.
 
     Such an answer was probably cut off, and the model needs its end in order to continue.
     """
-    found, position = list(said), _last_question(said) - 1
-    if position >= 0 and said[position].role == "assistant" and bytes_of(said[position].text) > room * 2 // 3 > 0:
-        end = said[position].text.encode()[-(room // 2) :].decode("utf-8", "ignore")
-        found[position] = replace(said[position], text=f"[...]{end}", extra="")
+    found, position = list(messages), _last_question(messages) - 1
+    if (
+        position >= 0
+        and messages[position].role == "assistant"
+        and bytes_of(messages[position].text) > room * 2 // 3 > 0
+    ):
+        end = messages[position].text.encode()[-(room // 2) :].decode("utf-8", "ignore")
+        found[position] = replace(messages[position], text=f"[...]{end}", extra="")
     return found
 
 
-def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
+def _with_shorter_results(history: Sequence[Said], room: int) -> list[Said]:
     """Truncate tool results so that the results of each round share a third of the room.
 
     If the history ends with results, these also get the room that is left.
     """
-    if request_size(said) <= room:
-        return list(said)
+    if request_size(history) <= room:
+        return list(history)
     found: list[Said] = []
-    for are_results, group in groupby(said, lambda each: each.role == "tool"):
+    for are_results, group in groupby(history, lambda each: each.role == "tool"):
         messages = list(group)
         if are_results:
-            is_last = len(found) + len(messages) == len(said)
+            is_last = len(found) + len(messages) == len(history)
             left = room - request_size([*found, *(replace(each, text="") for each in messages)]) if is_last else 0
             texts = shared([each.text for each in messages], max(room // 3, left))
             messages = [replace(each, text=text) for each, text in zip(messages, texts, strict=True)]
@@ -241,10 +245,10 @@ def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
     return found
 
 
-async def summary(model: Provider, said: Sequence[Said], window: ContextWindow) -> str:
+async def summary(model: Provider, messages: Sequence[Said], window: ContextWindow) -> str:
     """Ask the model for a summary of the messages. Raises `ModelFailed`."""
-    left = [without_images(each) for each in said]
-    room, text = window.room(Scale.of(said)), ""
+    left = [without_images(each) for each in messages]
+    room, text = window.room(Scale.of(messages)), ""
     while left:
         before = [Said("user", ASKED), Said("assistant", text)] if text else []
         portion = _portion(left, room - request_size([*before, Said("user", SUMMARIZE)]))
@@ -260,23 +264,23 @@ async def summary(model: Provider, said: Sequence[Said], window: ContextWindow) 
     return text
 
 
-def _portion(said: Sequence[Said], room: int) -> list[Said]:
+def _portion(messages: Sequence[Said], room: int) -> list[Said]:
     """Return the first turns that fit. If even the first turn does not fit, truncate its messages."""
     end = size = 0
-    for position, each in enumerate([*said, Said("user", "")]):
+    for position, each in enumerate([*messages, Said("user", "")]):
         if each.role == "user" and position:
             if size > room and not end:
-                return [_shorter(message, room // position) for message in said[:position]]
+                return [_shorter(message, room // position) for message in messages[:position]]
             if size > room:
                 break
             end = position
         size += size_of(each)
-    return list(said[:end])
+    return list(messages[:end])
 
 
-def _shorter(said: Said, size: int) -> Said:
-    calls = tuple(Call(c.id, c.name, c.arguments if bytes_of(c.arguments) < size else "{}") for c in said.calls)
-    return replace(said, text=cut(said.text, size), calls=calls)
+def _shorter(message: Said, size: int) -> Said:
+    calls = tuple(Call(c.id, c.name, c.arguments if bytes_of(c.arguments) < size else "{}") for c in message.calls)
+    return replace(message, text=cut(message.text, size), calls=calls)
 
 
 async def _text(model: Provider, request: Sequence[Said], longest: int) -> str:

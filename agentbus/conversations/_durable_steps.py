@@ -34,7 +34,7 @@ _UNLIMITED = 1 << 60
 async def answered(
     ctx: Context,
     model: Provider,
-    said: Sequence[Said],
+    messages: Sequence[Said],
     offers: Sequence[ToolDefinition],
     longest: int = 0,
     *,
@@ -47,7 +47,7 @@ async def answered(
     Args:
         ctx: The context of the turn.
         model: The provider that answers.
-        said: The history.
+        messages: The history.
         offers: The tools that the model may call.
         longest: The maximum tokens of the answer, or 0 for the model's own limit.
         kept: Whether another node stores the answer for the process that continues the turn.
@@ -60,7 +60,7 @@ async def answered(
     async def ask() -> AsyncGenerator[Any, None]:
         nonlocal failure
         try:
-            async with aclosing(allowance.applied(model.chat(said, offers, longest))) as pieces:
+            async with aclosing(allowance.applied(model.chat(messages, offers, longest))) as pieces:
                 async for piece in pieces:
                     yield _plain(piece)
         except AgentBusError as error:
@@ -219,22 +219,22 @@ class TurnHistory:
         if not self._durable and self._pending:
             await self.add()
 
-    async def add(self, *said: Said) -> None:
+    async def add(self, *messages: Said) -> None:
         """Add messages, unless an earlier process already stored them. Raises the errors of `Session.add`."""
-        self._pending += said
-        if said:
-            earlier = self._latest if said[0].role == "tool" else self._latest[:1]
-            self._latest = joined((), (*earlier, *said))
+        self._pending += messages
+        if messages:
+            earlier = self._latest if messages[0].role == "tool" else self._latest[:1]
+            self._latest = joined((), (*earlier, *messages))
         with own_errors():
             self._place = await self._session.ctx.step("store messages", self._store)
         self._pending, self._draft = (), None
 
-    async def close(self, *said: Said) -> None:
+    async def close(self, *messages: Said) -> None:
         """Adds the last messages of an interrupted turn. This asks no model for a summary, and makes no step."""
         await self._session.settle()
         if self._stored_until() is not None:  # the interrupted write succeeded
             self._pending, self._place = (), len(self._session.said)
-        self._pending += said
+        self._pending += messages
         await self._store(shorten=False)
 
     async def withdraw(self) -> None:

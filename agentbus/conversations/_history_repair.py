@@ -19,11 +19,11 @@ START = Said("user", "(start of the conversation)")
 WITHHELD = "The tool has run, but the model's server refused its result."
 
 
-def repaired(said: Sequence[Said]) -> list[Said]:
+def repaired(messages: Sequence[Said]) -> list[Said]:
     """Return the history in the form that is sent to the server."""
-    system = "\n\n".join(each.text for each in said if each.role == "system" and each.text.strip())
+    system = "\n\n".join(each.text for each in messages if each.role == "system" and each.text.strip())
     found: list[Said] = []
-    for each in _with_results([each for each in said if _is_sent(each)]):
+    for each in _with_results([each for each in messages if _is_sent(each)]):
         previous = found[-1].role if found else ""
         if each.role == "user" and previous in ("user", "tool"):
             found += (NO_ANSWER, each)
@@ -36,18 +36,18 @@ def repaired(said: Sequence[Said]) -> list[Said]:
     return [Said("system", system), *found] if system else found
 
 
-def unanswered(said: Sequence[Said]) -> list[int]:
+def unanswered(messages: Sequence[Said]) -> list[int]:
     """The positions of the questions that another question follows. A server may have refused them."""
-    spoken = [position for position, each in enumerate(said) if _is_sent(each)]
-    pairs = zip(spoken, spoken[1:], strict=False)  # noqa: RUF007
-    return [position for position, following in pairs if said[position].role == said[following].role == "user"]
+    sent_positions = [position for position, each in enumerate(messages) if _is_sent(each)]
+    pairs = zip(sent_positions, sent_positions[1:], strict=False)  # noqa: RUF007
+    return [position for position, following in pairs if messages[position].role == messages[following].role == "user"]
 
 
-def unread(said: Sequence[Said]) -> list[int]:
+def unread(messages: Sequence[Said]) -> list[int]:
     """The positions of the tool results of earlier turns that no answer follows. A server may have refused them."""
     found: list[int] = []
     results: list[int] = []
-    for position, each in enumerate(said):
+    for position, each in enumerate(messages):
         if each.role == "tool":
             results += () if each.withheld or each.text == NO_RESULT else (position,)
         elif each.role != "system":
@@ -56,22 +56,22 @@ def unread(said: Sequence[Said]) -> list[int]:
     return found
 
 
-def withholding(said: Sequence[Said], positions: Sequence[int]) -> tuple[Said, ...]:
+def withholding(messages: Sequence[Said], positions: Sequence[int]) -> tuple[Said, ...]:
     """Return the history with these messages marked as withheld."""
     marked = set(positions)
-    return tuple(replace(each, withheld=True) if at in marked else each for at, each in enumerate(said))
+    return tuple(replace(each, withheld=True) if at in marked else each for at, each in enumerate(messages))
 
 
-def _is_sent(said: Said) -> bool:
-    if said.role == "assistant":
-        return bool(said.calls or said.text.strip())
-    return said.role == "tool" or (said.role != "system" and not said.withheld)
+def _is_sent(message: Said) -> bool:
+    if message.role == "assistant":
+        return bool(message.calls or message.text.strip())
+    return message.role == "tool" or (message.role != "system" and not message.withheld)
 
 
-def _with_results(said: Sequence[Said]) -> Iterator[Said]:
+def _with_results(messages: Sequence[Said]) -> Iterator[Said]:
     """The messages, with exactly one result after each call."""
     waiting: list[str] = []
-    for each in said:
+    for each in messages:
         if each.role != "tool":
             yield from (Said("tool", NO_RESULT, call_id=call_id) for call_id in waiting)
             waiting = [call.id for call in each.calls]

@@ -240,10 +240,12 @@ class ToolLoop:
             fitting = shared(results, room)
         return fitting
 
-    async def _summarize(self, said: Sequence[Said]) -> str:
+    async def _summarize(self, messages: Sequence[Said]) -> str:
         # a resumed turn may not repeat this summary
-        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]
-        return await self._ctx.step(f"summarize {digest}", summary, self._models.summarizing, said, self._models.window)
+        digest = sha256(repr(messages).encode("utf-8", "replace")).hexdigest()[:16]
+        return await self._ctx.step(
+            f"summarize {digest}", summary, self._models.summarizing, messages, self._models.window
+        )
 
     async def _close(self, memory: TurnHistory, question: Said, error: BaseException) -> None:
         """After a failure or a stop, leave a history from which the conversation can continue."""

@@ -150,10 +150,10 @@ class ChildProcesses:
     async def _keep(self, name: str) -> None:
         silent = 0
         while not self._over.is_set():
-            told = await self._live(name)
+            line_count = await self._live(name)
             if self._restart_s is None:
                 return
-            silent = 0 if told else silent + 1
+            silent = 0 if line_count else silent + 1
             if silent == MAX_LIVES_WITHOUT_WORD and not self.failed.done():
                 text = f"{name} ended {silent} times before it was up. Its log ends:\n{self.tail(name)}"
                 self.failed.set_exception(MemberFailed(text))
@@ -177,12 +177,12 @@ class ChildProcesses:
         self._running[name] = child
         if self._over.is_set():
             self._ask_to_end(name)
-        told = 0
+        line_count = 0
         try:
             self._hear(name, {"word": "started", "process": child.pid})
             assert child.stdout is not None
             async for line in child.stdout:
-                told += 1
+                line_count += 1
                 self._hear_line(name, line)
             status = await child.wait()
         finally:
@@ -191,7 +191,7 @@ class ChildProcesses:
                 with suppress(ProcessLookupError):
                     child.kill()
         self._hear(name, {"word": "ended", "status": status})
-        return told
+        return line_count
 
     def _hear_line(self, name: str, line: bytes) -> None:
         with suppress(ValueError):  # Lines that are not JSON are not meant for the parent.

@@ -108,10 +108,10 @@ class AccusationChecker:
         reproducer: Any = present(given) if isinstance(given, Agent) else given
         try:
             async with asyncio.timeout(self._config.reproduce_s):
-                said: FindingLike = await reproducer.reproduce(case.kind, case.accused, case.evidence)
-            if not hasattr(said, "value"):
-                raise TypeError(f"the reproducer returned {said!r}. Return Finding.CONFIRMED, DENIED or UNKNOWN.")
-            return Finding(said.value)
+                finding: FindingLike = await reproducer.reproduce(case.kind, case.accused, case.evidence)
+            if not hasattr(finding, "value"):
+                raise TypeError(f"the reproducer returned {finding!r}. Return Finding.CONFIRMED, DENIED or UNKNOWN.")
+            return Finding(finding.value)
         except TimeoutError:
             self._log.warning("reproduction took too long", kind=case.kind, evidence=case.evidence)
         except Exception as error:  # An error in the application's reproducer proves nothing.

@@ -345,11 +345,11 @@ class Detection(Agent):
 
     async def _tell_verdicts(self, now: float) -> None:
         """Publish verdicts to this node's agents until this agent receives them itself."""
-        for untold in list(self._untold.values()):
-            if untold.again_at <= now:
-                untold.again_at = now + AGAIN_S
+        for pending in list(self._untold.values()):
+            if pending.again_at <= now:
+                pending.again_at = now + AGAIN_S
                 with suppress(AgentBusError):
-                    await self._context.publish(untold.fault, topic=self._here.node)
+                    await self._context.publish(pending.fault, topic=self._here.node)
 
     async def _tell_scores(self) -> None:
         for name, scores in self._shared.take_untold().items():

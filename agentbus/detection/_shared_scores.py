@@ -61,8 +61,8 @@ class SharedScores:
 
     def take_untold(self) -> dict[str, deque[Scored]]:
         """Remove and return the scores that have not been sent yet."""
-        untold, self._untold = self._untold, {}
-        return untold
+        unsent, self._untold = self._untold, {}
+        return unsent
 
     def known(self, name: str) -> list[Scored]:
         """Return the remembered scores of a stream."""

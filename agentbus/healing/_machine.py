@@ -227,7 +227,7 @@ class HealingMachine:
         belief = self.knowledge.belief(life)
         if trouble.kind == FAILED or belief is None or belief.standing is not Standing.QUARANTINED:
             return False
-        return any(heard.endswith(f"/{life}") for heard in self._heard)
+        return any(fault_id.endswith(f"/{life}") for fault_id in self._heard)
 
     def _condemn(self, trouble: Trouble, now: float) -> list[Effect]:
         """Handle a fault of an agent that is gone. Its earlier work still exists, so a quarantine rejects that work."""
@@ -262,19 +262,19 @@ class HealingMachine:
             return "no rule asks for anything"
         return "the node is at another site, whose own healers are responsible"
 
-    def _execute(self, trouble: Trouble, steps: list[Step], heard_s: float, now: float) -> list[Effect]:
+    def _execute(self, trouble: Trouble, steps: list[Step], received_s: float, now: float) -> list[Effect]:
         effects: list[Effect] = []
         for at, (rule, action) in enumerate(steps):
             refusal = self._refusal(trouble, action, self._out(), now)
             if refusal:
                 news = trouble.id not in self._deferred
-                self._deferred[trouble.id] = _Deferred(trouble, steps[at:], heard_s, now + RETRY_S)
+                self._deferred[trouble.id] = _Deferred(trouble, steps[at:], received_s, now + RETRY_S)
                 if len(self._deferred) > MAX_REMEMBERED:
                     del self._deferred[next(iter(self._deferred))]
                 return (
                     [*effects, Log(record=record_of(trouble, action, rule, f"waits: {refusal}"))] if news else effects
                 )
-            effects.extend(self._act(trouble, rule, action, heard_s, now))
+            effects.extend(self._act(trouble, rule, action, received_s, now))
         self._deferred.pop(trouble.id, None)
         return effects
 
@@ -287,14 +287,14 @@ class HealingMachine:
                 return f"{len(out)} of {fleet} nodes are out, and {may} may be"
         return self._limits.refusal(trouble, now) if action.takes_out or action.once else ""
 
-    def _act(self, trouble: Trouble, rule: str, action: Action, heard_s: float, now: float) -> list[Effect]:
+    def _act(self, trouble: Trouble, rule: str, action: Action, received_s: float, now: float) -> list[Effect]:
         if self.config.dry_run:
             return [Log(record=record_of(trouble, action, rule, "dry run: nothing was changed"))]
         if action.takes_out or action.once:
             self._limits.take(trouble, now)
         if isinstance(action, Restart | Rehost):
             perform = Perform(
-                trouble=trouble, action=action, rule=rule, heard_s=heard_s, target=self._target(trouble, action)
+                trouble=trouble, action=action, rule=rule, heard_s=received_s, target=self._target(trouble, action)
             )
             if isinstance(action, Restart):
                 until = now + self.config.restart_s * self.config.attempts
@@ -304,7 +304,7 @@ class HealingMachine:
         belief = self._after(trouble, action, now)
         if not self.knowledge.believe(belief):
             return []
-        record = record_of(trouble, action, rule, outcome_of(belief, now), latency_s=now - heard_s)
+        record = record_of(trouble, action, rule, outcome_of(belief, now), latency_s=now - received_s)
         return [Log(record=record), Tell(belief=belief)]
 
     def _after(self, trouble: Trouble, action: Action, now: float) -> Belief:

@@ -343,8 +343,8 @@ class Healer(Agent):
     async def _tell_standings(self, request: StandingsRequest, ctx: Context) -> None:
         if request.by == ctx.node:
             return
-        told = [to_belief(belief, ctx.now()) for belief in self._knowledge.beliefs()]
-        answer = Standings(standings=told[-MAX_TOLD:], by=ctx.node, by_epoch=ctx.epoch)
+        standings = [to_belief(belief, ctx.now()) for belief in self._knowledge.beliefs()]
+        answer = Standings(standings=standings[-MAX_TOLD:], by=ctx.node, by_epoch=ctx.epoch)
         with suppress(AgentBusError):
             await ctx.publish(answer, topic=check_name(request.by, "node"))
 
@@ -396,8 +396,8 @@ class Healer(Agent):
                     await trusted(effect.record.trouble.life.peer)
             case Tell():
                 with suppress(AgentBusError):
-                    told = to_belief(effect.belief, ctx.now())
-                    await ctx.publish(StandingTold(standing=told, by=ctx.node, by_epoch=ctx.epoch))
+                    standing = to_belief(effect.belief, ctx.now())
+                    await ctx.publish(StandingTold(standing=standing, by=ctx.node, by_epoch=ctx.epoch))
             case Perform():
                 self._start(f"{effect.action.name} {effect.trouble.life}", self._perform(effect, ctx), ctx)
             case CallRoll():

@@ -244,12 +244,12 @@ class LearnerClient:
         about.two_sums = two_sums
         usual, outdated = self._questions(about)
         loop = asyncio.get_running_loop()
-        course = RoundTracker(steps, terms, loop.time())
-        heard = RoundAnswers({}, {}, {})
+        tracker = RoundTracker(steps, terms, loop.time())
+        answers = RoundAnswers({}, {}, {})
         asked: dict[asyncio.Task[LearnerAnswer], str] = {}
 
         def begin(name: str) -> asyncio.Task[LearnerAnswer]:
-            left_s = max(LEAST_S, course.ends_s - loop.time())
+            left_s = max(LEAST_S, tracker.ends_s - loop.time())
             asking = self._one(name, outdated if name in whole else usual, steps[name], left_s)
             task = loop.create_task(asking, name=f"ask the learner {name}")
             asked[task], self._open[name], self._moved_s[name] = name, task, loop.time()
@@ -257,8 +257,8 @@ class LearnerClient:
 
         open_ = {begin(name) for name in steps}
         try:
-            while not course.over(loop.time()):
-                wait_s = max(0.0, course.ends_s - loop.time())
+            while not tracker.over(loop.time()):
+                wait_s = max(0.0, tracker.ends_s - loop.time())
                 ended, open_ = await asyncio.wait(open_, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in sorted(ended, key=asked.__getitem__):
                     name = asked[task]
@@ -269,19 +269,19 @@ class LearnerClient:
                     if isinstance(error, Closed) or not isinstance(error, AgentBusError | None):
                         raise error
                     outcome, detail = judge(name, task.result()) if error is None else _fate(error)
-                    if course.hear(name, outcome, loop.time()):
+                    if tracker.hear(name, outcome, loop.time()):
                         if outcome == COUNTED:
-                            heard.replies[name] = task.result()
+                            answers.replies[name] = task.result()
                         elif detail:
-                            heard.details[name] = detail
+                            answers.details[name] = detail
         finally:
             self._open = {}
             for task in open_:
                 task.cancel()
             await asyncio.gather(*asked, return_exceptions=True)
-        course.close()
-        heard.outcomes.update(course.outcomes)
-        return heard
+        tracker.close()
+        answers.outcomes.update(tracker.outcomes)
+        return answers
 
     def _questions(self, about: LearnRequest) -> tuple[_RequestVariants, _RequestVariants]:
         """Return the request with the shared arrays, and the request with the whole model."""
@@ -376,7 +376,7 @@ def _with_hash(request: LearnRequest, shared_hash: bytes) -> LearnRequest:
     return own
 
 
-def accept(_name: str, _told: LearnerAnswer) -> tuple[str, str]:
+def accept(_name: str, _answer: LearnerAnswer) -> tuple[str, str]:
     """A `AnswerCheck` that counts every reply."""
     return COUNTED, ""
 

@@ -218,18 +218,18 @@ class Participants:
         able = [name for name in self.there if roster.told[name].evaluates]
         asleep = roster.names.difference(roster.awake)
         names = [name for name in able if name not in asleep]
-        heard, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
+        answers, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
         while names:
             steps = dict.fromkeys(names, b"")
-            heard = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms, whole=roster.outdated)
-            roster.note(heard.outcomes)
+            answers = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms, whole=roster.outdated)
+            roster.note(answers.outcomes)
             # A restart of the broker must not leave a round without the evaluation that `until` reads.
             outage = begun_s - RETURN_S <= roster.no_link_s and self._loop.time() < roster.no_link_s + RETURN_S
-            lost = DIED in heard.outcomes.values() or (not heard.replies and self._was_lost(heard.outcomes))
+            lost = DIED in answers.outcomes.values() or (not answers.replies and self._was_lost(answers.outcomes))
             if not (lost and outage):
                 break
             await asyncio.sleep(RETURN_S / 20)
-        return _evaluated(dict.fromkeys(able, LATE) | heard.outcomes, heard, roster.outdated)
+        return _evaluated(dict.fromkeys(able, LATE) | answers.outcomes, answers, roster.outdated)
 
     # -- what the learners know of the model ---------------------------------------------------------------------------
 
@@ -238,15 +238,15 @@ class Participants:
         names = [name for name in self.there if self._roster.told[name].has_model]
         if 2 * len(names) <= len(self.there):
             return layout
-        heard = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)
-        self._roster.note(heard.outcomes)
+        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)
+        self._roster.note(answers.outcomes)
         agreeing: dict[frozenset[tuple[str, str]], list[ModelLayout]] = {}
-        for _, told in sorted(heard.replies.items()):
+        for _, answer in sorted(answers.replies.items()):
             with suppress(ValueError):
-                own = ModelLayout.from_json(told.reply.layout)
+                own = ModelLayout.from_json(answer.reply.layout)
                 agreeing.setdefault(frozenset(zip(own.names, own.kinds, strict=True)), []).append(own)
         majority = max(agreeing.values(), key=len, default=list[ModelLayout]())
-        if 2 * len(majority) <= len(self.there) - len(names) + len(heard.replies):
+        if 2 * len(majority) <= len(self.there) - len(names) + len(answers.replies):
             return layout
         adopted = Counter(layout.adopt(own) for own in majority)
         return max(adopted, key=lambda each: (bool(each.names), adopted[each]))
@@ -254,30 +254,30 @@ class Participants:
     async def recall(self, layout: ModelLayout) -> tuple[int, list[Array]] | None:
         """Return the round and the shared arrays that most learners still have of the saved run, if any."""
         names = [name for name in await self.ready() if name not in self._roster.outdated]
-        heard = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.terms)
+        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.terms)
         votes, models = Counter[tuple[int, bytes]](), dict[tuple[int, bytes], list[Array]]()
-        for told in heard.replies.values():
+        for answer in answers.replies.values():
             with suppress(ValueError):
-                shared = to_weights(told.reply.weights, told.data)
-                if told.reply.HasField("weights") and not fault(shared, layout.shared_forms):
-                    key = told.reply.version, digest(shared)
+                shared = to_weights(answer.reply.weights, answer.data)
+                if answer.reply.HasField("weights") and not fault(shared, layout.shared_forms):
+                    key = answer.reply.version, digest(shared)
                     votes[key] += 1
                     models[key] = shared
         best = max(votes, key=lambda key: (votes[key], key), default=None)
         return None if best is None else (best[0], models[best])
 
 
-def _check_samples(_name: str, told: LearnerAnswer) -> tuple[str, str]:
-    samples = told.reply.metrics.get(SAMPLES, 0.0)
+def _check_samples(_name: str, answer: LearnerAnswer) -> tuple[str, str]:
+    samples = answer.reply.metrics.get(SAMPLES, 0.0)
     if not 0 <= samples < math.inf:
         return REFUSED, f"evaluate returned samples={samples}. Return the number of examples."
     return COUNTED, ""
 
 
-def _evaluated(outcomes: Mapping[str, str], heard: RoundAnswers, outdated: Collection[str]) -> Evaluated:
+def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers, outdated: Collection[str]) -> Evaluated:
     """Weight each learner by the samples of its evaluation, else of its last training, else by the others' mean."""
     known: dict[str, float] = {}
-    for name, (reply, _) in heard.replies.items():
+    for name, (reply, _) in answers.replies.items():
         if SAMPLES in reply.metrics:
             known[name] = reply.metrics[SAMPLES]
         elif reply.samples > (name in outdated):  # version 0.1 sends 1 for an unknown number
@@ -285,11 +285,13 @@ def _evaluated(outcomes: Mapping[str, str], heard: RoundAnswers, outdated: Colle
     usual = _mean([samples for samples in known.values() if samples])
     found: dict[str, Evaluation] = {}
     for name, outcome in sorted(outcomes.items()):
-        if name in heard.replies:
-            metrics = {key: value for key, value in sorted(heard.replies[name].reply.metrics.items()) if key != SAMPLES}
+        if name in answers.replies:
+            metrics = {
+                key: value for key, value in sorted(answers.replies[name].reply.metrics.items()) if key != SAMPLES
+            }
             found[name] = Evaluation(outcome, metrics, known.get(name, usual))
         else:
-            found[name] = Evaluation(outcome, detail=heard.details.get(name, ""))
+            found[name] = Evaluation(outcome, detail=answers.details.get(name, ""))
     return Evaluated(found)
 
 

@@ -130,9 +130,9 @@ class PlainCollector:
         updates: dict[str, Vector] = {}
         thawed: set[int] = set()
 
-        def judge(name: str, told: LearnerAnswer) -> tuple[str, str]:
+        def judge(name: str, answer: LearnerAnswer) -> tuple[str, str]:
             try:
-                found = self._read(told, begun, name in begun.outdated)
+                found = self._read(answer, begun, name in begun.outdated)
             except ValueError as error:
                 return REFUSED, f"its answer can't be read: {error}"
             if isinstance(found, str):
@@ -143,15 +143,17 @@ class PlainCollector:
                 updates[name] = found
             return COUNTED, ""
 
-        heard = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated)
-        names = sorted(heard.replies)
+        answers = await asker.ask(
+            dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated
+        )
+        names = sorted(answers.replies)
         if thawed or not (names or begun.may_be_empty):
-            return RoundResult(None, heard.outcomes, details=heard.details, thawed=thawed)
+            return RoundResult(None, answers.outcomes, details=answers.details, thawed=thawed)
         if too_few := _too_few(len(names), terms):
-            return RoundResult(None, heard.outcomes, details=heard.details, failure=too_few)
+            return RoundResult(None, answers.outcomes, details=answers.details, failure=too_few)
         # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
         voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
-        samples = {name: max(1, heard.replies[name].reply.samples) for name in names}
+        samples = {name: max(1, answers.replies[name].reply.samples) for name in names}
         rule = self._rule.expecting(begun.expected) if isinstance(self._rule, Noise) else self._rule
 
         def combined() -> Combined:
@@ -164,22 +166,22 @@ class PlainCollector:
 
         vector, refused = await asyncio.to_thread(combined) if begun.at.nbytes > LARGE else combined()
         for name, why in ((name, why) for index, why in refused.items() for name in voters[index]):
-            heard.outcomes[name] = REFUSED
-            heard.details[name] = why
-            del heard.replies[name]
-        return RoundResult(vector, heard.outcomes, means(heard.replies), heard.details)
+            answers.outcomes[name] = REFUSED
+            answers.details[name] = why
+            del answers.replies[name]
+        return RoundResult(vector, answers.outcomes, means(answers.replies), answers.details)
 
-    def _read(self, told: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
+    def _read(self, answer: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
         layout = begun.layout
-        if told.reply.thawed:
-            if not set(told.reply.thawed) <= set(layout.frozen):
+        if answer.reply.thawed:
+            if not set(answer.reply.thawed) <= set(layout.frozen):
                 raise ValueError("it lists arrays that are not frozen")
-            return list(told.reply.thawed)
+            return list(answer.reply.thawed)
         if self._compress is not None and (not outdated or all_trained(layout)):
-            change = for_layout(self._compress, layout).decode(bytes(told.data), begun.at.size)
+            change = for_layout(self._compress, layout).decode(bytes(answer.data), begun.at.size)
             return begun.at + change if np.isfinite(change).all() else NOT_FINITE
-        weights = to_weights(told.reply.weights, told.data)
+        weights = to_weights(answer.reply.weights, answer.data)
         if outdated:
             return fault(weights, layout.forms) or layout.changed(begun.weights, weights) or layout.vector(weights)
         return fault(weights, begun.forms) or flat(weights)
@@ -237,19 +239,21 @@ class SecureCollector:
         enough = terms.enough and max(terms.enough, getattr(scheme, "threshold", 2))
         while (messages := server.ask()) is not None:
             step = terms._replace(enough=enough if server.fits else None)
-            heard = await ask(messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind)
+            answers = await ask(messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind)
             kind = ""
             if server.fits:
-                fitted = heard.replies
-            outcomes |= {name: outcome for name, outcome in heard.outcomes.items() if outcome != COUNTED}
-            details |= heard.details
-            if thawed := {at for told in heard.replies.values() for at in told.reply.thawed} & set(begun.layout.frozen):
+                fitted = answers.replies
+            outcomes |= {name: outcome for name, outcome in answers.outcomes.items() if outcome != COUNTED}
+            details |= answers.details
+            if thawed := {at for answer in answers.replies.values() for at in answer.reply.thawed} & set(
+                begun.layout.frozen
+            ):
                 return RoundResult(None, outcomes, details=details, thawed=thawed)
             # A sum that is revealed and then discarded could be subtracted from the sum of the next attempt.
             if server.fits and (too_few := _too_few(len(fitted), terms)):
                 return RoundResult(None, outcomes, details=details, failure=too_few)
             try:
-                server.take({name: bytes(told.data) for name, told in heard.replies.items()})
+                server.take({name: bytes(answer.data) for name, answer in answers.replies.items()})
             except ValueError as error:
                 return RoundResult(None, outcomes, details=details, failure=str(error))
         total, samples = server.total()

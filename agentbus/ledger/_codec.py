@@ -131,12 +131,12 @@ def join_parts(type_name: str, parts: Sequence[bytes]) -> bytes:
     """
     kind = SPOKEN[type_name]
     whole = kind.FromString(b"".join(parts))  # The last chunk that sets a field wins.
-    said: defaultdict[str, list[str]] = defaultdict(list)
+    texts_by_field: defaultdict[str, list[str]] = defaultdict(list)
     for part in parts:
         for field, value in kind.FromString(part).ListFields():
             if isinstance(value, str):
-                said[field.name].append(value)
-    for name, texts in said.items():
+                texts_by_field[field.name].append(value)
+    for name, texts in texts_by_field.items():
         setattr(whole, name, ("" if name == "text" else ", ").join(texts))
     return whole.SerializeToString(deterministic=True)
 

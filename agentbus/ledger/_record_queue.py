@@ -294,12 +294,17 @@ class RecordQueue:
             self.idle.set()
 
     def _losses(self) -> Record:
-        told = ", ".join(f"{count} {kind.value}" for kind, count in sorted(self._untold.items()))
+        counts_text = ", ".join(f"{count} {kind.value}" for kind, count in sorted(self._untold.items()))
         lost, since = self._untold.total(), self._lost_from_us
         self._untold.clear()
         self._lost_from_us = 0
         return Record(
-            at_us=since, kind=Kind.LOST, agent="", node=self.node, type=LOSSES, outcome=f"{lost} not logged: {told}"
+            at_us=since,
+            kind=Kind.LOST,
+            agent="",
+            node=self.node,
+            type=LOSSES,
+            outcome=f"{lost} not logged: {counts_text}",
         )
 
     # -- encoding ------------------------------------------------------------------------------------------------------

@@ -171,20 +171,20 @@ def judge(signs: LoadSymptoms) -> Limit:
     """Identify the bottleneck of a test."""
     one = signs.generator
     held = not signs.scheduled or signs.sent < KEPT * signs.due or one.waiting
-    told = f"{signs_of(signs.due, signs.sent, [one])}; the broker's round trip took {signs.broker_s * 1e3:.1f} ms"
+    evidence = f"{signs_of(signs.due, signs.sent, [one])}; the broker's round trip took {signs.broker_s * 1e3:.1f} ms"
     refused = sum(signs.failures.get(kind, 0) for kind in REFUSALS)
     away = sum(signs.failures.get(kind, 0) for kind in LINK)
     slow = signs.limit_s is not None and signs.latency_s > signs.limit_s
     gone = signs.failures.get("NoResponders", 0)
     if away > gone + refused:
-        return Limit("server", f"The broker was the limit: {away} messages failed as it was down or full. ({told})")
+        return Limit("server", f"The broker was the limit: {away} messages failed as it was down or full. ({evidence})")
     if gone:
-        return Limit("agents", f"The agents were the limit: {gone} messages reached no agent. ({told})")
+        return Limit("agents", f"The agents were the limit: {gone} messages reached no agent. ({evidence})")
     if signs.events is not None and signs.events.gone:
-        return Limit("agents", f"The agents were the limit: some had stopped before the end. ({told})")
+        return Limit("agents", f"The agents were the limit: some had stopped before the end. ({evidence})")
     if signs.events is not None and signs.fell_behind:
-        told = f"{signs.events.waiting:,} events waited at the end; {told}"
-        return Limit("agents", f"{MORE} ({told})")
+        evidence = f"{signs.events.waiting:,} events waited at the end; {evidence}"
+        return Limit("agents", f"{MORE} ({evidence})")
     if signs.held_up:
         own = one.processor >= FULL
         remedy = (
@@ -194,24 +194,26 @@ def judge(signs: LoadSymptoms) -> Limit:
         )
         sent_all = signs.scheduled and signs.sent >= KEPT * signs.due
         what = "sent late, which caused much of the latency" if sent_all else "was the limit"
-        return Limit("generator", f"The generator {what}: {remedy}. ({told})")
+        return Limit("generator", f"The generator {what}: {remedy}. ({evidence})")
     lost = signs.failures.get("DeadlineExceeded", 0)
     few = refused == lost <= FEW * signs.sent
     if few and not (held or slow or signs.dropped or signs.grown):
         if lost:
             text = f"The schedule was kept, but {lost:,} of the requests got no answer in time"
-            return Limit("nothing", f"{text}: a node may have ended, or some messages take long. ({told})")
+            return Limit("nothing", f"{text}: a node may have ended, or some messages take long. ({evidence})")
         if signs.open > OPEN * signs.sent:
             text = f"The test was too short to find the limit: {signs.open:,} messages had no answer yet"
-            return Limit("nothing", f"{text}. If their number grew each second, the agents were the limit. ({told})")
+            return Limit(
+                "nothing", f"{text}. If their number grew each second, the agents were the limit. ({evidence})"
+            )
         if behind(signs.due, signs.sent, [one]):
             text = "All messages were sent, but some were sent late, and the latencies include that delay"
-            return Limit("nothing", f"{text}: reduce the other load on the generator's machine. ({told})")
-        whose = "agents" if signs.events is None else "broker"
-        return Limit("nothing", f"The schedule was kept: the latencies are caused by the {whose}. ({told})")
+            return Limit("nothing", f"{text}: reduce the other load on the generator's machine. ({evidence})")
+        cause = "agents" if signs.events is None else "broker"
+        return Limit("nothing", f"The schedule was kept: the latencies are caused by the {cause}. ({evidence})")
     if signs.broker_s >= CAUSE * signs.latency_s and not refused and not signs.dropped:
-        return Limit("server", f"The broker was the limit: its round trip is most of the latency. ({told})")
+        return Limit("server", f"The broker was the limit: its round trip is most of the latency. ({evidence})")
     if signs.grown:
         first_s, last_s = signs.quarters_s
-        told = f"latencies grew from {first_s * 1e3:.0f} to {last_s * 1e3:.0f} ms (medians); {told}"
-    return Limit("agents", f"{MORE} ({told})")
+        evidence = f"latencies grew from {first_s * 1e3:.0f} to {last_s * 1e3:.0f} ms (medians); {evidence}"
+    return Limit("agents", f"{MORE} ({evidence})")

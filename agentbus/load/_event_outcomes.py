@@ -51,30 +51,30 @@ class SubscriberTracker:
     """
 
     def __init__(self, before: Sequence[SubscriberCounts]) -> None:
-        self._before = {heard.node: heard for heard in before}
-        self._groups = {heard.group for heard in before}
-        self.done = {heard.node: SubscriberCounts(heard.node, heard.group) for heard in before}
+        self._before = {counts.node: counts for counts in before}
+        self._groups = {counts.group for counts in before}
+        self.done = {counts.node: SubscriberCounts(counts.node, counts.group) for counts in before}
         self.silent: list[str] = []
 
     def look(self, told: Sequence[SubscriberCounts]) -> bool:
         """Update the statistics, and return whether any subscriber has made progress."""
         done = {now.node: now.since(self._before.get(now.node, SubscriberCounts(now.node, now.group))) for now in told}
-        moved = any(heard.tried and heard != self.done.get(node) for node, heard in done.items())
+        moved = any(counts.tried and counts != self.done.get(node) for node, counts in done.items())
         self.done |= done
         self.silent = sorted(self.done.keys() - done.keys())
         return moved
 
     def waiting(self, sent: int) -> int:
         """Return the number of events that are known to wait for their first attempt."""
-        return self._missing(sent, lambda heard: heard.tried)
+        return self._missing(sent, lambda counts: counts.tried)
 
     def open(self, sent: int) -> int:
         """Return the number of events that wait for an attempt or were lost."""
-        return self._missing(sent, lambda heard: heard.handled + heard.given_up)
+        return self._missing(sent, lambda counts: counts.handled + counts.given_up)
 
     def unhandled(self, sent: int) -> int:
         """Return the number of events that are open or were given up."""
-        return self._missing(sent, lambda heard: heard.handled)
+        return self._missing(sent, lambda counts: counts.handled)
 
     def behind_s(self, sent: int, took_s: float) -> float:
         """Estimate the seconds needed for the waiting events, given that the other events took `took_s`."""
@@ -83,6 +83,6 @@ class SubscriberTracker:
 
     def _missing(self, sent: int, count: Callable[[SubscriberCounts], int]) -> int:
         sums = Counter[str]()
-        for heard in self.done.values():
-            sums[heard.group] += count(heard)
+        for counts in self.done.values():
+            sums[counts.group] += count(counts)
         return max(0, sent - min((sums[group] for group in self._groups), default=sent))

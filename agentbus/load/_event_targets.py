@@ -44,16 +44,16 @@ class StatisticsPoller:
 
     async def now(self, stop: asyncio.Event | None = None) -> Sequence[SubscriberCounts]:
         """Poll the statistics. Wait for the subscribers that replied last time, unless `stop` is set."""
-        asking = asyncio.ensure_future(self._ask([heard.node for heard in self.last]))
+        asking = asyncio.ensure_future(self._ask([counts.node for counts in self.last]))
         stopping = asyncio.ensure_future((stop or asyncio.Event()).wait())
         try:
             done, _ = await asyncio.wait((asking, stopping), return_when=asyncio.FIRST_COMPLETED)
         finally:
             asking.cancel()
             stopping.cancel()
-        told = asking.result() if asking in done else await self._ask(())
-        self.last = told or self.last
-        return told
+        statistics = asking.result() if asking in done else await self._ask(())
+        self.last = statistics or self.last
+        return statistics
 
 
 class _Events(Target[Message]):
@@ -90,30 +90,30 @@ class _Events(Target[Message]):
     async def end(self, stop: asyncio.Event) -> None:
         """Wait until the agents have handled all events, or have made no progress for `timeout_s`."""
         assert self._generator is not None
-        hearers, sent = self._hearers, self._generator.answered
+        tracker, sent = self._hearers, self._generator.answered
         since_s = time.monotonic()
-        hearers.look(await self._look.now(stop))
-        if not hearers.silent:
+        tracker.look(await self._look.now(stop))
+        if not tracker.silent:
             self.waiting, self.behind_s = (
-                hearers.waiting(sent),
-                hearers.behind_s(sent, since_s - self._generator.start_s),
+                tracker.waiting(sent),
+                tracker.behind_s(sent, since_s - self._generator.start_s),
             )
-        moved_s = since_s if hearers.silent else time.monotonic()
-        while hearers.open(sent) and not stop.is_set():
+        moved_s = since_s if tracker.silent else time.monotonic()
+        while tracker.open(sent) and not stop.is_set():
             if time.monotonic() >= min(moved_s + self._timeout_s, since_s + CATCH_UP_S):
                 break
             await asyncio.sleep(LOOK_S)
-            if hearers.look(await self._look.now(stop)):
+            if tracker.look(await self._look.now(stop)):
                 moved_s = time.monotonic()
-        left = hearers.open(sent)
-        self.unhandled = hearers.unhandled(sent) - (left if stop.is_set() else 0)
+        left = tracker.open(sent)
+        self.unhandled = tracker.unhandled(sent) - (left if stop.is_set() else 0)
         if left and not stop.is_set():
-            self.gone = hearers.silent
+            self.gone = tracker.silent
             self.swamped = not self.gone and time.monotonic() < moved_s + self._timeout_s
-        known = (heard for heard in hearers.done.values() if heard.tried or heard.node not in hearers.silent)
-        self.nodes = {heard.node: heard.handled for heard in known}
-        self.troubled = {node: heard.failed for node, heard in hearers.done.items() if heard.failed}
-        self.dropped = sum(heard.dropped for heard in hearers.done.values())
+        known = (counts for counts in tracker.done.values() if counts.tried or counts.node not in tracker.silent)
+        self.nodes = {counts.node: counts.handled for counts in known}
+        self.troubled = {node: counts.failed for node, counts in tracker.done.items() if counts.failed}
+        self.dropped = sum(counts.dropped for counts in tracker.done.values())
 
     @property
     def facts(self) -> dict[str, float]:

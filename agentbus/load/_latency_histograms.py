@@ -56,8 +56,8 @@ class Latencies:
 
     def summary(self) -> dict[str, float]:
         """Return the milliseconds at `PERCENTILES`, and the maximum."""
-        told = {f"p{percentile:g}": round(self.at(percentile) * 1e3, 3) for percentile in PERCENTILES}
-        return {**told, "max": round(self.at(100.0) * 1e3, 3)}
+        percentiles_ms = {f"p{percentile:g}": round(self.at(percentile) * 1e3, 3) for percentile in PERCENTILES}
+        return {**percentiles_ms, "max": round(self.at(100.0) * 1e3, 3)}
 
     def curve(self) -> list[tuple[float, float]]:
         """Return (percentile, milliseconds) points, up to the highest percentile that the sample size supports."""

@@ -250,11 +250,11 @@ class BundleAgent:
             if agent != self.name and when > self._heard.get(agent, 0):
                 self._heard[agent] = when
 
-    def _weigh(self, mine: Claim, theirs: Claim, sender: str, heard: Mapping[str, int]) -> Claim:
+    def _weigh(self, mine: Claim, theirs: Claim, sender: str, sender_rounds: Mapping[str, int]) -> Claim:
         """Table 1 of the paper: the new claim for one task."""
 
         def newer(agent: str) -> bool:
-            return heard.get(agent, 0) > self._heard.get(agent, 0)
+            return sender_rounds.get(agent, 0) > self._heard.get(agent, 0)
 
         me, they, holder = self.name, theirs.winner, mine.winner
         if they == sender:  # the sender believes that it has won

@@ -61,11 +61,11 @@ class Rounds:
         now = 0.0 if not self.round else max(agent.next_deadline() or 0.0 for agent in self.agents.values())
         self.round += 1
         for agent in self.agents.values():
-            for told in agent.handle(Tick(), now):
+            for outgoing in agent.handle(Tick(), now):
                 self.messages += 1
-                if told.to in self.agents and self._rng.random() >= self._loss:
+                if outgoing.to in self.agents and self._rng.random() >= self._loss:
                     due = self.round + self._rng.randint(0, self._delay)
-                    self._flight.setdefault(due, []).append(told)
+                    self._flight.setdefault(due, []).append(outgoing)
         arrived = self._flight.pop(self.round, [])
         if self._delay:
             self._rng.shuffle(arrived)

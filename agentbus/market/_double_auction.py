@@ -116,10 +116,10 @@ class OrderBook:
 
     def depth(self, side: OrderSide) -> list[tuple[int, int]]:
         """Return a ``(price, total quantity)`` pair for each price on one side of the book, the best price first."""
-        told: dict[int, int] = {}
+        quantity_by_price: dict[int, int] = {}
         for order in self.orders(side):
-            told[order.price] = told.get(order.price, 0) + order.quantity
-        return list(told.items())
+            quantity_by_price[order.price] = quantity_by_price.get(order.price, 0) + order.quantity
+        return list(quantity_by_price.items())
 
     def add(self, order: Order) -> None:
         """Add an order behind the other orders that have the same price. Its id must not be in the book yet."""

@@ -180,8 +180,8 @@ def check_terms(side: Side, pricing: Pricing, reserve: int | None, **times_s: fl
         )
     times = [number(name, time_s) for name, time_s in times_s.items()]
     if not all(map(isfinite, times)) or times != sorted(times):
-        told = ", ".join(f"{name}={time_s}" for name, time_s in times_s.items())
-        raise ConfigurationError(f"the deadlines {told} are not finite times in order")
+        deadlines_text = ", ".join(f"{name}={time_s}" for name, time_s in times_s.items())
+        raise ConfigurationError(f"the deadlines {deadlines_text} are not finite times in order")
     return reserve
 
 

@@ -364,8 +364,10 @@ class Agreement:
         if contest.by not in (self.demand.buyer, self.accepted.provider if self.accepted else ""):
             text = f"{contest.by!r} has no part in demand {self.demand.id!r}"
             return [Refusal(party=contest.by, reason=Reason.NOT_YOURS, text=text)]
-        unheard = (self._unused or self._overdue) and self.accepted is not None and contest.by == self.accepted.provider
-        if self.state is not S.USED and not unheard:
+        provider_may_contest = (
+            (self._unused or self._overdue) and self.accepted is not None and contest.by == self.accepted.provider
+        )
+        if self.state is not S.USED and not provider_may_contest:
             return [self._late(contest.by, "there is nothing to dispute")]
         if not self.demand.arbiter:
             return [Refusal(party=contest.by, reason=Reason.NO_ARBITER, text="the demand names no arbiter")]

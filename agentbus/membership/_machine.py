@@ -292,11 +292,11 @@ class Swim:
 
     def _join(self, now: float) -> None:
         config, random = self.config, self._rng.random
-        untold = not self._told
+        unanswered = not self._told
         self.beliefs.out.append(
-            Broadcast(Packet(PacketKind.JOIN, self.name, self.epoch, int(untold), "", (self.beliefs.own,)))
+            Broadcast(Packet(PacketKind.JOIN, self.name, self.epoch, int(unanswered), "", (self.beliefs.own,)))
         )
-        if untold:
+        if unanswered:
             again_s = backoff_s(self._untold, config.join_s, random=random, jitter=(0.75, 1.25))
             self._untold = min(self._untold + 1, 16)
             self._at(now + (min(again_s, config.rejoin_s) if config.rejoin_s else again_s), "join, if untold")

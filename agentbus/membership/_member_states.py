@@ -236,7 +236,7 @@ class MemberStates:
             self._die(member, farewell, now, "another node reported that it left, and it does not answer")
             return
         if word.state is State.ALIVE:
-            said = Word(
+            suspicion = Word(
                 state=State.SUSPECT,
                 node=member.name,
                 epoch=word.epoch,
@@ -244,7 +244,7 @@ class MemberStates:
                 incarnation=word.incarnation,
                 by=(self.name,),
             )
-            self._begin_suspicion(member, said, (self.name,), now)
+            self._begin_suspicion(member, suspicion, (self.name,), now)
         elif word.state is not State.SUSPECT or not self._confirm(member, (self.name,)):
             return
         if self._config.buddy:

@@ -239,10 +239,10 @@ class PendingRequests:
         """Cancel the handlers of requests that their callers have abandoned. Raises `SchemaMismatch`."""
         for payload in frame.payloads:
             try:
-                told = Left.FromString(payload)
+                cancellation = Left.FromString(payload)
             except DecodeError as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
-            key = (told.agent, frame.source, frame.epoch, told.request)
+            key = (cancellation.agent, frame.source, frame.epoch, cancellation.request)
             if key in self._known:
                 self._stop(key, self._known.pop(key))
 
@@ -250,13 +250,13 @@ class PendingRequests:
         """Pass the readers' new credit to their streaming replies. Raises `SchemaMismatch`."""
         for payload in frame.payloads:
             try:
-                told = Credit.FromString(payload)
+                grant = Credit.FromString(payload)
             except DecodeError as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
-            key = (told.agent, frame.source, frame.epoch, told.request)
+            key = (grant.agent, frame.source, frame.epoch, grant.request)
             handling = self._known.get(key)
             if handling is not None and handling.speech is not None and handling.is_at(key):
-                handling.speech.credit(told.until)
+                handling.speech.credit(grant.until)
 
     def _stop(self, key: Key, handling: HandlerTask | None) -> None:
         """Cancel a request. `handling` is its task as of the last heartbeat, or None if it was queued then."""
@@ -294,7 +294,7 @@ class PendingRequests:
             self._beat_s = now + BEAT_S
         known: dict[Key, HandlerTask | None] = {}
         gone: dict[Key, None] = {}
-        told: dict[tuple[ControlPort, str], _HeartbeatColumns] = {}
+        heartbeats: dict[tuple[ControlPort, str], _HeartbeatColumns] = {}
         for worker in list(self._workers):
             worker.watched = False
             any_wanted = False
@@ -313,7 +313,7 @@ class PendingRequests:
                     worker.watched = True  # the next check sends its heartbeat
                 elif inbound.received_s > since:
                     known[key_of(worker.port, inbound, index)] = handling
-                    self._note(told, worker.port, inbound, index, handling)
+                    self._note(heartbeats, worker.port, inbound, index, handling)
             if not any_wanted:
                 del self._workers[worker]
         if beats:
@@ -323,8 +323,8 @@ class PendingRequests:
             self._deserted = {inbox: at for inbox, at in self._deserted.items() if now - at[1] <= 2 * BEAT_S}
         else:
             self._known.update(known)
-        for (port, inbox), lists in told.items():
-            self._tell(port, inbox, lists)
+        for (port, inbox), columns in heartbeats.items():
+            self._tell(port, inbox, columns)
         if any(worker.watched for worker in self._workers):
             # A long queue is slow to scan, so it is checked less often.
             self._look_in(max(FIRST_S, 20 * (self._loop.time() - now)))
@@ -340,19 +340,19 @@ class PendingRequests:
 
     def _note(
         self,
-        told: dict[tuple[ControlPort, str], _HeartbeatColumns],
+        heartbeats: dict[tuple[ControlPort, str], _HeartbeatColumns],
         port: ControlPort,
         inbound: Inbound,
         index: int,
         at: HandlerTask | None,
     ) -> None:
-        lists = told.get((port, inbound.inbox))
-        if lists is None:
-            lists = told[port, inbound.inbox] = [], [], []
-        elif len(lists[0]) + len(lists[1]) >= AT_ONCE:
-            self._tell(port, inbound.inbox, lists)
-            lists = told[port, inbound.inbox] = [], [], []
-        waiting, begun, parts = lists
+        columns = heartbeats.get((port, inbound.inbox))
+        if columns is None:
+            columns = heartbeats[port, inbound.inbox] = [], [], []
+        elif len(columns[0]) + len(columns[1]) >= AT_ONCE:
+            self._tell(port, inbound.inbox, columns)
+            columns = heartbeats[port, inbound.inbox] = [], [], []
+        waiting, begun, parts = columns
         if at is None:
             waiting.append(inbound.frame.sequence + index)
         else:

@@ -34,7 +34,7 @@ class SendWindow:
         to: The agent's name.
         loop: The node's event loop.
         calls: The node's open calls.
-        on_unheard: Called with the agent's name and the number of messages that had no subscriber.
+        on_no_subscriber: Called with the agent's name and the number of messages that had no subscriber.
     """
 
     __slots__ = ("_asked_s", "_asking", "_calls", "_loop", "_on_unheard", "_port", "_to", "_unasked", "_unheard")
@@ -45,11 +45,11 @@ class SendWindow:
         to: str,
         loop: asyncio.AbstractEventLoop,
         calls: CallRegistry,
-        on_unheard: Callable[[str, int], None],
+        on_no_subscriber: Callable[[str, int], None],
     ) -> None:
         self._loop = loop
         self._calls = calls
-        self._on_unheard = on_unheard
+        self._on_unheard = on_no_subscriber
         self._port = port
         self._to = to
         self._asking: RequestCall | None = None

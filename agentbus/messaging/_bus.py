@@ -165,10 +165,10 @@ class Bus(FrameSender):
             self.transport.count_by(lambda: self.counters.messages_sent)
         if self.guard is not None:
             self.guard.begin(self.transport, realm=self.subjects.realm, node=self.node, clock_us=self.clock_us)
-        heard = [self.subjects.inbox(self.node)]
+        patterns = [self.subjects.inbox(self.node)]
         if self.of_identities:
-            heard.append(heard[0] + BROKER_ONLY)
-        self._inbox_subscriptions = [self.transport.subscribe(pattern, self.own_inbox.receive) for pattern in heard]
+            patterns.append(patterns[0] + BROKER_ONLY)
+        self._inbox_subscriptions = [self.transport.subscribe(pattern, self.own_inbox.receive) for pattern in patterns]
 
     def watch(self, watcher: Watcher | None) -> None:
         """Set or remove the watcher, which decides whose messages are accepted and is notified of violations."""

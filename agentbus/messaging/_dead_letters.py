@@ -293,9 +293,9 @@ async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:
     return f"{job.where} {last}"
 
 
-async def kept_content(bus: Bus, streams: DurableStreams, told: str) -> AsyncIterator[StoredMessage]:
+async def kept_content(bus: Bus, streams: DurableStreams, content_header: str) -> AsyncIterator[StoredMessage]:
     """Yield the pieces that a `DEAD_CONTENT` header leads to, last piece first, until one is missing."""
-    subject, number = f"{bus.subjects.realm}.dead.{_REST}", _piece_number(told)
+    subject, number = f"{bus.subjects.realm}.dead.{_REST}", _piece_number(content_header)
     while number:
         piece = await bus.transport.after(streams.dead, subject, number - 1)
         if piece is None or piece.sequence != number:
@@ -305,20 +305,20 @@ async def kept_content(bus: Bus, streams: DurableStreams, told: str) -> AsyncIte
         number = before if before < number else 0  # a forged letter must not cause an endless loop
 
 
-def _piece_number(told: str) -> int:
-    text = told.rpartition(" ")[2]
+def _piece_number(content_header: str) -> int:
+    text = content_header.rpartition(" ")[2]
     return int(text) if text.isascii() and text.isdecimal() and len(text) < 20 else 0
 
 
-async def give_back(bus: Bus, streams: DurableStreams, told: str) -> None:
+async def give_back(bus: Bus, streams: DurableStreams, content_header: str) -> None:
     """Restore a letter's payload at the location that its event refers to. Raises `StorageFailed`, `StorageFull`."""
-    pieces = [piece async for piece in kept_content(bus, streams, told)]
+    pieces = [piece async for piece in kept_content(bus, streams, content_header)]
     first = (pieces[-1].headers or {}).get(DEAD_CONTENT, "") if pieces else ""
     if not first.endswith(" 0"):
         raise StorageFailed(f"{streams.dead} has dropped the content of this event. Drop the letter.")
     if bus.departures is not None:
         content = b"".join(piece.body for piece in reversed(pieces))
-        await bus.departures.keep("a dead letter's event", content, 5.0, told.rpartition(" ")[0])
+        await bus.departures.keep("a dead letter's event", content, 5.0, content_header.rpartition(" ")[0])
 
 
 def _letter(message: StoredMessage, realm: str) -> tuple[DeadLetter, int]:

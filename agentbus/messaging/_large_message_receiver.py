@@ -110,12 +110,14 @@ class LargeMessageReceiver:
         whole = None
         if large:
             try:
-                told = self._told(inbound, type_name)
+                reference = self._told(inbound, type_name)
             except AgentBusError as error:
                 self._refuse(inbound.subject, error)
                 self._answer(inbound, error)
                 return
-            whole = self._begin(self._whole(inbound, told), f"fetch a {told.type} of {inbound.frame.source!r}")
+            whole = self._begin(
+                self._whole(inbound, reference), f"fetch a {reference.type} of {inbound.frame.source!r}"
+            )
         self._count += 1
         self._weight += inbound.weight
         if queue is not None:
@@ -128,10 +130,10 @@ class LargeMessageReceiver:
         """Return the validated reference in a frame. Raises `SchemaMismatch`, `PayloadTooLarge`."""
         if (count := len(inbound.frame.payloads)) != 1:
             raise SchemaMismatch(f"{count} large messages in a frame. Send each one separately.")
-        told = read_large(inbound.frame.payloads[0])
-        if type_name and told.type != type_name:
-            raise SchemaMismatch(f"a {told.type} arrived on a subject for {type_name}")
-        return told
+        reference = read_large(inbound.frame.payloads[0])
+        if type_name and reference.type != type_name:
+            raise SchemaMismatch(f"a {reference.type} arrived on a subject for {type_name}")
+        return reference
 
     async def _hand_on(self, key: Hashable, queue: deque[_QueuedMessage], listener: Listener) -> None:
         """Deliver the queued messages in order."""
@@ -148,15 +150,15 @@ class LargeMessageReceiver:
                     try:
                         listener(whole)
                     except Exception as error:  # as a transport does
-                        told = {"message": f"a listener to {inbound.subject} has failed", "exception": error}
-                        self._loop.call_exception_handler(told)
+                        error_context = {"message": f"a listener to {inbound.subject} has failed", "exception": error}
+                        self._loop.call_exception_handler(error_context)
         finally:
             del self.waiting[key]  # no await since the queue was last checked
             for inbound, _ in queue:  # this node is about to end
                 self._count -= 1
                 self._weight -= inbound.weight
 
-    async def _whole(self, inbound: Inbound, told: LargeMessage) -> Inbound | None:
+    async def _whole(self, inbound: Inbound, reference: LargeMessage) -> Inbound | None:
         """Fetch the message. If that fails, report the failure and return None."""
         frame = inbound.frame
         limit_ms = frame.deadlines_ms[0] if frame.deadlines_ms else 0
@@ -164,11 +166,11 @@ class LargeMessageReceiver:
             limit_ms = max(limit_ms, frame.asking.queue_ms)
         limit_s = limit_ms / 1000 or LONGEST_S
         try:
-            payload = await self._fetched(told, inbound.subject, limit_s)
+            payload = await self._fetched(reference, inbound.subject, limit_s)
         except AgentBusError as error:
             self._give_up(inbound, error)
             return None
-        return _completed(inbound, told, payload)
+        return _completed(inbound, reference, payload)
 
     async def stored(self, inbound: Inbound, type_name: str) -> Inbound:
         """Return a durable event with its payload.
@@ -176,13 +178,13 @@ class LargeMessageReceiver:
         Raises:
             ContentFailed, StorageFailed, DeadlineExceeded, SchemaMismatch.
         """
-        told = self._told(inbound, type_name)
-        if told.holder:
+        reference = self._told(inbound, type_name)
+        if reference.holder:
             raise SchemaMismatch("a durable event refers to content on its publisher's disk instead of in the stream")
-        payload = await self._fetched(told, inbound.subject, LONGEST_S)
+        payload = await self._fetched(reference, inbound.subject, LONGEST_S)
         self._leave(len(payload))
         assert inbound.job is not None
-        return _completed(inbound, told, payload, LargeJob(inbound.job, told.store, payload))
+        return _completed(inbound, reference, payload, LargeJob(inbound.job, reference.store, payload))
 
     def _give_up(self, inbound: Inbound, error: AgentBusError) -> None:
         """Give up on a message. A request gets the error as its reply, and an event is counted as lost."""
@@ -221,13 +223,13 @@ class LargeMessageReceiver:
 
     async def _end_call(self, call: RequestCall, source: str, payload: bytes) -> None:
         try:
-            told = read_large(payload)
-            call.allow(told.size / SLOWEST)
-            whole = await self.fetch(told)
+            reference = read_large(payload)
+            call.allow(reference.size / SLOWEST)
+            whole = await self.fetch(reference)
         except AgentBusError as error:
             call.missed(source, error)
         else:
-            call.answer(told.type, source, whole)
+            call.answer(reference.type, source, whole)
 
     def resolve(self, reference: bytes, then: Callable[[str | None, bytes | AgentBusError | None], None]) -> None:
         """Fetch the reply that `reference` points to. Call `then` with its type and bytes, or with None and an
@@ -235,8 +237,8 @@ class LargeMessageReceiver:
 
         async def resolved() -> None:
             try:
-                told = read_large(reference)
-                kind, whole = told.type, await self.fetch(told)
+                large_message = read_large(reference)
+                kind, whole = large_message.type, await self.fetch(large_message)
             except AgentBusError as error:
                 then(None, error)
             else:
@@ -244,34 +246,34 @@ class LargeMessageReceiver:
 
         self._begin(resolved(), "fetch an answer")
 
-    async def fetch(self, told: LargeMessage) -> bytes:
+    async def fetch(self, reference: LargeMessage) -> bytes:
         """Return the payload of a reply. Raises `ContentFailed`, `DeadlineExceeded`, `NotConnected`."""
-        whole = await self._fetched(told, self._inbox, LONGEST_S)
+        whole = await self._fetched(reference, self._inbox, LONGEST_S)
         self._leave(len(whole))
         return whole
 
     # -- memory limit ----------------------------------------------------------------------------------------------
 
-    async def _fetched(self, told: LargeMessage, subject: str, limit_s: float) -> bytes:
+    async def _fetched(self, reference: LargeMessage, subject: str, limit_s: float) -> bytes:
         """Fetch a payload. It counts against `ROOM` until `_leave` is called."""
         try:
             async with asyncio.timeout(limit_s):
                 async with self._turn:  # the lock admits the transfers in order
-                    while self._fetching and (self._used + told.size > ROOM or self._fetching >= AT_ONCE):
+                    while self._fetching and (self._used + reference.size > ROOM or self._fetching >= AT_ONCE):
                         self._left.clear()
                         await self._left.wait()
-                    self._used += told.size
+                    self._used += reference.size
                     self._fetching += 1
                 try:
-                    return await self._carrier.fetch(told, subject)
+                    return await self._carrier.fetch(reference, subject)
                 except BaseException as error:
-                    self._leave(told.size)
+                    self._leave(reference.size)
                     if isinstance(error, AgentBusError) or not isinstance(error, Exception):
                         raise
                     raise unkept(error) from error
         except TimeoutError:
             raise DeadlineExceeded(
-                f"a {told.type} of {told.size} bytes was not transferred within {limit_s:g} s"
+                f"a {reference.type} of {reference.size} bytes was not transferred within {limit_s:g} s"
             ) from None
 
     def _leave(self, size: int) -> None:
@@ -302,10 +304,10 @@ class LargeJob(JobView):
         self.content = content
 
 
-def _completed(inbound: Inbound, told: LargeMessage, payload: bytes, job: Job | None = None) -> Inbound:
-    """Return the message with its payload in place of the reference `told`."""
+def _completed(inbound: Inbound, reference: LargeMessage, payload: bytes, job: Job | None = None) -> Inbound:
+    """Return the message with its payload in place of the reference `reference`."""
     frame = inbound.frame
-    head = (told.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
+    head = (reference.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
     columns = (frame.deadlines_ms, frame.traces)
     whole = Frame(*head, [payload], *columns, asking=frame.asking, causes=frame.causes)
     completed = Inbound(whole, inbound.subject, inbound.reply, inbound.received_s, job=job)
@@ -317,8 +319,8 @@ def _completed(inbound: Inbound, told: LargeMessage, payload: bytes, job: Job | 
 def read_large(payload: bytes) -> LargeMessage:
     """Parse a reference. Raises `SchemaMismatch`, or `PayloadTooLarge` if the payload exceeds `MOST`."""
     try:
-        told = LargeMessage.FromString(payload)
+        reference = LargeMessage.FromString(payload)
     except DecodeError as error:
         raise SchemaMismatch(f"not a {LargeMessage.DESCRIPTOR.full_name}: {error}") from None
-    check_size(told.type, told.size)
-    return told
+    check_size(reference.type, reference.size)
+    return reference

@@ -49,7 +49,7 @@ class PayloadStore(Protocol):
         """Wait until no receiver seems to be fetching recent payloads, for at most `timeout_s`."""
         ...
 
-    async def fetch(self, told: LargeMessage, subject: str) -> bytes:
+    async def fetch(self, reference: LargeMessage, subject: str) -> bytes:
         """Return the payload of a message that arrived on `subject`. Raises `ContentFailed`, `NotConnected`,
         `Closed`."""
         ...

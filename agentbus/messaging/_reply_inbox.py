@@ -161,8 +161,8 @@ class ReplyInbox:
                 call.refused(error)
         elif self._signed:
             # Anybody can have sent it. The call goes on, so that a forged answer can't replace the signed one.
-            said = foreign_error(headers) or "plain bytes"
-            self._refuse(subject, Unauthorized(f"an answer is not signed: {said}"))
+            content = foreign_error(headers) or "plain bytes"
+            self._refuse(subject, Unauthorized(f"an answer is not signed: {content}"))
             call.distrusted()
         else:
             # The receiver of the frame can't read frames, so none of its calls will get a better answer.

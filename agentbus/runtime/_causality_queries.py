@@ -78,13 +78,13 @@ class CauseResponder:
         entries = found(self._causes, question)
         if entries is None:
             return
-        told = 0
+        sent_count = 0
         for entry in entries:
             if entry is not None:
                 self._transport.send(reply, written(self._node, entry))
-                told += 1
+                sent_count += 1
             yield
-        self._transport.send(reply, written(self._node, End(told)))
+        self._transport.send(reply, written(self._node, End(sent_count)))
 
 
 MOST_ASKED = 2000
@@ -144,9 +144,9 @@ def _are_numbers(value: object) -> bool:
     return isinstance(value, list) and all(type(each) is int for each in cast("list[object]", value))
 
 
-def written(node: str, told: Told) -> bytes:
+def written(node: str, record: Told) -> bytes:
     """Encodes one record of a node's reply."""
-    return json.dumps({"node": node, **told._asdict()}).encode()
+    return json.dumps({"node": node, **record._asdict()}).encode()
 
 
 def read(body: bytes) -> tuple[str, Told] | None:

@@ -322,10 +322,10 @@ class Dispatcher:
         count = len(inbound.frame.payloads)
         self.unhandled += count
         host.dropped("", count, f"it has no behavior for {kind}")
-        told = count
+        answer_count = count
         if self._unknown is not None:  # a sender must not be able to cause any number of answers
-            told = self._unknown.of(inbound.principal, inbound.received_s).take(count, inbound.received_s)
-        for index in range(told):
+            answer_count = self._unknown.of(inbound.principal, inbound.received_s).take(count, inbound.received_s)
+        for index in range(answer_count):
             answer(host, inbound, index, SchemaMismatch(f"agent {host.name!r} has no @rpc for {kind}"))
 
     def _answerer(self, kind: str) -> BehaviorWorker | None:

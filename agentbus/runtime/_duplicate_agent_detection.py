@@ -68,8 +68,8 @@ async def warn_of_duplicates(node: Node) -> None:
     def hear(_subject: str, body: bytes, _reply: str, _headers: Headers | None) -> None:
         try:
             answer: dict[str, Any] = json.loads(body)
-            name, told = answer["name"], answer["metadata"]
-            other, realm, source = told["node"], told["realm"], told.get("source")
+            name, metadata = answer["name"], answer["metadata"]
+            other, realm, source = metadata["node"], metadata["realm"], metadata.get("source")
         except (ValueError, KeyError, TypeError):
             return  # not a reply from an agentbus agent
         if other == node.name or realm != node.subjects.realm or (name, other) in known:

@@ -41,7 +41,7 @@ class LifecycleHooks:
     Args:
         host: the running agent.
         agent: the instance.
-        told: called with the name and the error of a method that failed after the agent's last message.
+        on_failure: called with the name and the error of a method that failed after the agent's last message.
         broke: called with the name and the error of a lifespan that ended before its agent.
         hook_s: how long a cancelled method may take to end.
         closing_s: how long each method may take after the last message. The default is `hook_s`.
@@ -53,11 +53,17 @@ class LifecycleHooks:
     """
 
     def __init__(
-        self, host: AgentView, agent: Agent, told: Told, broke: Told, hook_s: float, closing_s: float | None = None
+        self,
+        host: AgentView,
+        agent: Agent,
+        on_failure: Told,
+        broke: Told,
+        hook_s: float,
+        closing_s: float | None = None,
     ) -> None:
         self._host = host
         self._agent = agent
-        self._told = told
+        self._told = on_failure
         self._broke = broke
         self._hook_s = hook_s
         self._closing_s = hook_s if closing_s is None else closing_s

@@ -304,8 +304,8 @@ class RequestWorker(BehaviorWorker):
 
     def limited(self, inbound: Inbound, places: range, bucket: Bucket) -> None:
         super().limited(inbound, places, bucket)
-        told = bucket.answers(len(places))
-        for index in places[:told] if told else ():
+        answer_count = bucket.answers(len(places))
+        for index in places[:answer_count] if answer_count else ():
             text = f"more than {bucket.rate.per_s:g} a second from one sender: try again in {bucket.retry_s():.3g} s"
             answer(self.host, inbound, index, Rejected(f"{self.host.name}.{self.spec.name}: {text}"))
 

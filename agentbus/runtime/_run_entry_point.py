@@ -150,22 +150,22 @@ async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
     """
     loop = asyncio.get_running_loop()
     task = loop.create_task(work, name=name)
-    told: list[int] = []
+    signals: list[int] = []
 
     def stop() -> None:
-        told.append(1)
-        if len(told) == 1:  # further signals must not interrupt the stop
+        signals.append(1)
+        if len(signals) == 1:  # further signals must not interrupt the stop
             task.cancel()
 
-    hear_no_more = on_signal(stop)
+    remove_signal_handler = on_signal(stop)
     try:
         await task
     except asyncio.CancelledError:
-        if not told:
+        if not signals:
             raise
     finally:
-        hear_no_more()
-    return bool(told)
+        remove_signal_handler()
+    return bool(signals)
 
 
 def on_best_loop(work: Coroutine[Any, Any, None]) -> None:

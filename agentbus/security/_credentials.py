@@ -209,7 +209,7 @@ class Credentials:
 
     def save(self, path: Path | str) -> None:
         """Atomically write a file of mode 0600. Raises `ConfigurationError`."""
-        told = {
+        data = {
             "form": FORM,
             "seed": self.pair.reveal_seed(),
             "jwt": self.jwt,
@@ -218,7 +218,7 @@ class Credentials:
             "epoch_set": b64encode(self.epoch_set).decode(),
             "reentry": told_reentry(self.reentry),
         }
-        write_secret(path, json.dumps(told, indent=1) + "\n")
+        write_secret(path, json.dumps(data, indent=1) + "\n")
 
     @classmethod
     def load(cls, path: Path | str) -> Self:
@@ -230,18 +230,18 @@ class Credentials:
         text = read_secret(path, "create one with agentbus identity enroll")
         wrong = f"{path} holds no enrolled identity. Create one with agentbus identity enroll."
         try:
-            told = json.loads(text)
-            if told["form"] != FORM:
+            data = json.loads(text)
+            if data["form"] != FORM:
                 raise ConfigurationError(
                     f"{path} has a format that this agentbus does not know. Upgrade agentbus, or enroll again."
                 )
             found = cls(
-                pair=KeyPair.from_seed(told["seed"]),
-                jwt=str(told["jwt"]),
-                enrolment=b64decode(told["enrolment"], validate=True),
-                realm=RealmFile.of_json(told["realm"]),
-                epoch_set=b64decode(told.get("epoch_set", ""), validate=True),
-                reentry=reentry_of(told.get("reentry")),
+                pair=KeyPair.from_seed(data["seed"]),
+                jwt=str(data["jwt"]),
+                enrolment=b64decode(data["enrolment"], validate=True),
+                realm=RealmFile.of_json(data["realm"]),
+                epoch_set=b64decode(data.get("epoch_set", ""), validate=True),
+                reentry=reentry_of(data.get("reentry")),
             )
             enrolled = found.enrolled
         except ConfigurationError as error:
@@ -260,11 +260,11 @@ def told_reentry(reentry: Reentry | None) -> list[str] | None:
     return None if reentry is None else [reentry.jwt, b64encode(reentry.enrolment).decode()]
 
 
-def reentry_of(told: Any) -> Reentry | None:
+def reentry_of(data: Any) -> Reentry | None:
     """Convert the result of `told_reentry` back. Raises `TypeError` or `ValueError`."""
-    if told is None:
+    if data is None:
         return None
-    jwt, enrolment = told
+    jwt, enrolment = data
     return Reentry(jwt=str(jwt), enrolment=b64decode(enrolment, validate=True))
 
 

@@ -404,19 +404,30 @@ class Guard:
         else:
             topic = subject if len(subject) <= SHORT else sha256(subject.encode()).hexdigest()
             stream = (ear, epoch, source, topic)
-            heard = self._replays.judge(key, stream, number, issued_us, begins=header.begins)
-            if heard.refusal:
+            verdict = self._replays.judge(key, stream, number, issued_us, begins=header.begins)
+            if verdict.refusal:
                 counters.replayed += 1
-                raise Unauthorized(f"a frame of {source!r} on {subject!r} is a replay: {heard.refusal}")
-            counters.skipped += heard.skipped
-            counters.late += heard.late
-            _, skipped, late = heard
-        unheard = None
+                raise Unauthorized(f"a frame of {source!r} on {subject!r} is a replay: {verdict.refusal}")
+            counters.skipped += verdict.skipped
+            counters.late += verdict.late
+            _, skipped, late = verdict
+        since_last_sample = None
         if ignored:
-            unheard = self._isolated.since((key, epoch, source, subject), number, issued_us)
+            since_last_sample = self._isolated.since((key, epoch, source, subject), number, issued_us)
         else:
             counters.opened += 1
-        facts = (source, epoch, number, skipped, late, key, checked.speaks_as, issued_us, enrolment.role, unheard)
+        facts = (
+            source,
+            epoch,
+            number,
+            skipped,
+            late,
+            key,
+            checked.speaks_as,
+            issued_us,
+            enrolment.role,
+            since_last_sample,
+        )
         return body, new_tuple(Opened, facts)
 
     def _check(self, sealed: bytes, *, durable: bool) -> CheckedHeader:

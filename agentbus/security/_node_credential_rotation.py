@@ -231,8 +231,8 @@ class Identity:
             kept = self._file.load()
         except ConfigurationError:
             return None
-        told, now = kept.enrolled, held.enrolled
-        if (told.node, told.realm) != (now.node, now.realm) or told.expires_s <= self._clock():
+        stored, current = kept.enrolled, held.enrolled
+        if (stored.node, stored.realm) != (current.node, current.realm) or stored.expires_s <= self._clock():
             return None
         # A secret with a new key may reach its mount only after the old key has been renewed once more.
         newer = issue_times(kept) >= issue_times(held) or (self._file.outdated and kept.pair != held.pair)

@@ -181,8 +181,8 @@ class SharedClaims:
         """Return the verdict on a delivery from the claims of all nodes, without changing anything."""
         found = self.own.look(number, place)
         if self._others:
-            said = {found, *(other.look(number, place) for other in self._others)}
-            found = next((verdict for verdict in _TAKEN if verdict in said), found)
+            verdicts = {found, *(other.look(number, place) for other in self._others)}
+            found = next((verdict for verdict in _TAKEN if verdict in verdicts), found)
         return found
 
     def claim(self, number: int, place: int) -> ClaimVerdict:

@@ -173,13 +173,13 @@ class ReplayDetector:
             return self._first(key, speaker, stream, number, issued_us)
         if issued_us <= known.floor_us:
             return _FORGOTTEN
-        heard = known.take(number, self._window)
-        if heard.refusal:
-            return heard
+        verdict = known.take(number, self._window)
+        if verdict.refusal:
+            return verdict
         known.newest_us = max(known.newest_us, issued_us)
         speaker.streams.move_to_end(stream)
         self._speakers.move_to_end(key)
-        return _NEXT if begins and not heard.late else heard
+        return _NEXT if begins and not verdict.late else verdict
 
     def _first(
         self, key: bytes, speaker: _SignerStreams | None, stream: StreamKey, number: int, issued_us: int

@@ -441,9 +441,9 @@ def release_puzzle(policy: Admission, solution: bytes) -> None:
 def vouching(application: Application, members: Iterable[bytes], now: float) -> set[bytes]:
     """Return the members whose voucher for the application is still valid, excluding the applicant itself."""
     wanted = frozenset(members) - {application.key}
-    told = {voucher.key: voucher for voucher in application.vouchers[:MAX_VOUCHERS] if voucher.until_s > now}
+    vouchers = {voucher.key: voucher for voucher in application.vouchers[:MAX_VOUCHERS] if voucher.until_s > now}
     return {
         key
-        for key, (_, signature, until_s) in told.items()
+        for key, (_, signature, until_s) in vouchers.items()
         if key in wanted and len(key) == KEY_BYTES and verified(key, _word(application.body, until_s), signature)
     }

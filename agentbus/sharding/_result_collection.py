@@ -120,8 +120,8 @@ async def _read(journal: Journal, shard: int, inputs: int, liars: int, trusted: 
         if log.apply(at, entry) and isinstance(entry, Segment):
             segments[at] = entry
     at = 0
-    while (said := await journal.next_attest(shard, at)) is not None:
-        at, attest = said
+    while (found_attest := await journal.next_attest(shard, at)) is not None:
+        at, attest = found_attest
         log.apply(at, attest)
     live = [segments[link.sequence] for link in log.links]
     outcome = ShardOutcome(

@@ -166,8 +166,8 @@ class ShardWorker(Agent):
 
     @on(ShardReport, topic="*.*")
     async def _hear_worker(self, report: ShardReport, ctx: Context) -> None:
-        said_by_itself = (report.agent, report.epoch) == (ctx.sender, ctx.sender_epoch)
-        if self._scheduler is not None and report.job == self.job.name and said_by_itself:
+        is_from_reporter = (report.agent, report.epoch) == (ctx.sender, ctx.sender_epoch)
+        if self._scheduler is not None and report.job == self.job.name and is_from_reporter:
             self._scheduler.heard(from_report(report), ctx.now())
 
     @on(PeerEvent, topic="{node}")
@@ -187,8 +187,8 @@ class ShardWorker(Agent):
     async def _accuse(self, ctx: Context, accused: PeerId, node: str, evidence: str) -> None:
         hooks = bus_of(ctx).shared(HealingHooks)
         if self.accuse is not None:
-            told = self.accuse(LYING, accused, node, evidence)
-            if inspect.isawaitable(told):
-                await told
+            result = self.accuse(LYING, accused, node, evidence)
+            if inspect.isawaitable(result):
+                await result
         elif hooks.automatic and hooks.can_check(LYING):
             await ctx.accuse(accused, LYING, evidence)

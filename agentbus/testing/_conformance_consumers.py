@@ -237,8 +237,10 @@ async def consume_refused(ground: CheckContext) -> None:
     stream = await ground.stream(link)
     await consume(ground, link, consumer(stream), ground.worker(ack))
     other = consumer(stream, filters=(ground.subject("log", "other"),))
-    told = await refused_async(link.consume(other, ack, timeout_s=2.0), StorageFailed, "a consumer with other filters")
-    require("billing" in told, f"the error does not name the consumer: {told!r}")
+    error_text = await refused_async(
+        link.consume(other, ack, timeout_s=2.0), StorageFailed, "a consumer with other filters"
+    )
+    require("billing" in error_text, f"the error does not name the consumer: {error_text!r}")
 
 
 JOBS: tuple[Check, ...] = (

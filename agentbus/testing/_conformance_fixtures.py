@@ -254,8 +254,8 @@ class Check:
         except TimeoutError as error:
             raise AssertionError(f"{self.name}: {self.promise}: not done within {self.deadline_s} s") from error
         except (AssertionError, AgentBusError) as error:
-            told = str(error) if isinstance(error, AssertionError) else f"{type(error).__name__}: {error}"
-            raise AssertionError(f"{self.name}: {self.promise}: {told}") from error
+            reason = str(error) if isinstance(error, AssertionError) else f"{type(error).__name__}: {error}"
+            raise AssertionError(f"{self.name}: {self.promise}: {reason}") from error
 
 
 def promise(text: str, *, deadline_s: float = 10.0) -> Callable[[Callable[[CheckContext], Awaitable[None]]], Check]:

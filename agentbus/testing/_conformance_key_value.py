@@ -294,18 +294,18 @@ async def follow_newest(ground: CheckContext) -> None:
 async def follow_receiver_that_raises(ground: CheckContext) -> None:
     link = await ground.link()
     spec, subject = await keys(ground, link, per_subject=-1), ground.subject("kv", "a")
-    told: ItemCollector[bytes] = ItemCollector(ground.patience_s)
+    received: ItemCollector[bytes] = ItemCollector(ground.patience_s)
 
     def receive(message: StoredMessage) -> None:
-        told.add(message.body)
+        received.add(message.body)
         if message.body == b"0":
             raise RuntimeError("a receiver of the conformance kit that fails")
 
     ground.running(await link.follow(spec.name, [subject], receive, after=0))
     for number in range(3):
         await link.store(subject, b"%d" % number, message_id=str(number))
-    await told.wait(3, "messages")
-    require(told.items == [b"0", b"1", b"2"], f"received {told.items}")
+    await received.wait(3, "messages")
+    require(received.items == [b"0", b"1", b"2"], f"received {received.items}")
 
 
 @promise("across the broker's restart a follower leaves out nothing and repeats nothing", deadline_s=40.0)

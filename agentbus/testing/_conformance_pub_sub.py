@@ -57,8 +57,8 @@ async def wildcards(ground: CheckContext) -> None:
         sender.send(ground.subject(*subject.split(".")), subject.encode())
     await ground.settle(sender, listener)
     for pattern, expected in WILDCARDS.items():
-        heard = [body.decode() for body in inboxes[pattern].bodies]
-        require(heard == list(expected), f"{pattern!r} received {heard}, not {list(expected)}")
+        received = [body.decode() for body in inboxes[pattern].bodies]
+        require(received == list(expected), f"{pattern!r} received {received}, not {list(expected)}")
 
 
 @promise("each plain subscription gets each message once, also the sender's own and two of one connection")
@@ -164,24 +164,24 @@ async def no_responders(ground: CheckContext) -> None:
     await inbox.wait(1, "no answer to a send without subscribers")
     await ground.settle(link, other)
     require(len(inbox.items) == 1, f"{len(inbox.items)} answers instead of one")
-    told = inbox.items[0]
-    require(told.subject == f"{replies}.1" and told.body == b"", f"the answer was {told}")
-    status = (told.headers or {}).get("Status")
-    require(status == NO_RESPONDERS["Status"], f"the answer's headers were {told.headers}")
+    answer = inbox.items[0]
+    require(answer.subject == f"{replies}.1" and answer.body == b"", f"the answer was {answer}")
+    status = (answer.headers or {}).get("Status")
+    require(status == NO_RESPONDERS["Status"], f"the answer's headers were {answer.headers}")
 
 
 @promise("no responders is not reported if there is a silent subscriber, or if there is no reply subject")
 async def no_false_no_responders(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
-    inbox, heard = ground.inbox(), ground.inbox()
+    inbox, silent_inbox = ground.inbox(), ground.inbox()
     await ground.listen(link, ground.subject("replies", ">"), inbox)
-    await ground.listen(other, ground.subject("mute", "*"), heard)
-    queued = await ground.listen(other, ground.subject("queued"), heard, "crew")
+    await ground.listen(other, ground.subject("mute", "*"), silent_inbox)
+    queued = await ground.listen(other, ground.subject("queued"), silent_inbox, "crew")
     link.send(ground.subject("mute", "1"), b"", ground.subject("replies", "1"))
     link.send(ground.subject("queued"), b"", ground.subject("replies", "2"))
     link.send(ground.subject("nobody"), b"")
     await ground.settle(link, other)
-    require(len(heard.items) == 2, f"two messages to silent subscribers, {len(heard.items)} received")
+    require(len(silent_inbox.items) == 2, f"two messages to silent subscribers, {len(silent_inbox.items)} received")
     require(not inbox.items, f"no responders was reported: {inbox.items}")
     queued.unsubscribe()
     await other.flush()
@@ -237,20 +237,20 @@ def first_fault(numbers: list[int]) -> str:
 @promise("a receiver is called after send returned, one message at a time, also when it sends to itself")
 async def not_reentrant(ground: CheckContext) -> None:
     link = await ground.link()
-    subject, heard, depths, inside = ground.subject("echo"), ground.inbox(), list[int](), list[str]()
+    subject, inbox, depths, inside = ground.subject("echo"), ground.inbox(), list[int](), list[str]()
 
     def receiver(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         inside.append(subject)
         depths.append(len(inside))
         if int(body) < 50:
             link.send(subject, b"%d" % (int(body) + 1))
-        heard(subject, body, reply, headers)
+        inbox(subject, body, reply, headers)
         inside.pop()
 
     await ground.listen(link, subject, receiver)
     link.send(subject, b"1")
-    require(not heard.items, "a receiver was called from within send")
-    await heard.wait(50, "messages that a receiver sent to itself")
+    require(not inbox.items, "a receiver was called from within send")
+    await inbox.wait(50, "messages that a receiver sent to itself")
     require(max(depths) == 1, f"a receiver was called within a receiver, {max(depths)} deep")
 
 
@@ -382,8 +382,8 @@ async def bad_patterns(ground: CheckContext) -> None:
 @promise("close writes what is pending; a second close does nothing; then send, subscribe and store raise Closed")
 async def closed(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
-    heard, own, subject = ground.inbox(), ground.inbox(), ground.subject("last")
-    await ground.listen(other, subject, heard)
+    other_inbox, own, subject = ground.inbox(), ground.inbox(), ground.subject("last")
+    await ground.listen(other, subject, other_inbox)
     await ground.listen(link, subject, own)
     for number in range(20):
         link.send(subject, b"%d" % number)
@@ -393,11 +393,13 @@ async def closed(ground: CheckContext) -> None:
     refused(lambda: link.send(subject, b"late"), Closed, "send after close")
     refused(lambda: link.subscribe(subject, own), Closed, "subscribe after close")
     await refused_async(link.store(subject, b"", message_id="1", timeout_s=1.0), Closed, "store after close")
-    await heard.wait(20, "messages sent just before close")
+    await other_inbox.wait(20, "messages sent just before close")
     before = len(own.items)
     other.send(subject, b"after")
     await ground.settle(other)
-    require(heard.bodies == [*(b"%d" % number for number in range(20)), b"after"], f"received {heard.bodies}")
+    require(
+        other_inbox.bodies == [*(b"%d" % number for number in range(20)), b"after"], f"received {other_inbox.bodies}"
+    )
     require(len(own.items) == before, "a receiver was called after close")
 
 

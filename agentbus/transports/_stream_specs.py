@@ -345,5 +345,5 @@ def stamped_batch(writes: Sequence[Write], message_id: str) -> list[tuple[Write,
 
 def own_headers(headers: Headers | None) -> Headers | None:
     """Remove the broker's headers, except for `MARKER`. Return None if no header remains."""
-    told = (headers or {}).items()
-    return {name: value for name, value in told if name == MARKER or not name.startswith(RESERVED)} or None
+    items = (headers or {}).items()
+    return {name: value for name, value in items if name == MARKER or not name.startswith(RESERVED)} or None

@@ -41,16 +41,16 @@ async def find_endpoint(
         SubjectError: the agent's name is invalid.
     """
     subject = f"$SRV.INFO.{check_name(agent, 'agent')}" if agent else "$SRV.INFO"
-    there = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
-    endpoints = [endpoint for service in there for endpoint in service.endpoints]
+    services = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
+    endpoints = [endpoint for service in services for endpoint in service.endpoints]
     if (endpoint := _choose(endpoints, kind)) is not None:
         return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
     full_name = known.named(kind) or (kind if "." in kind else "")
-    if untold and full_name and not there:  # An identity that may not use $SRV may still call the agent.
+    if untold and full_name and not services:  # An identity that may not use $SRV may still call the agent.
         subjects = Subjects(realm)
         where = subjects.agent(agent, full_name) if agent else subjects.any(full_name)
         return ServiceEndpoint(name=kind, subject=check_subject(where), request=full_name)
-    if not there:
+    if not services:
         raise NoResponders(await _absent(link, realm, agent))
     raise _not_handled(endpoints, realm, agent, kind)
 

@@ -82,23 +82,23 @@ def in_order(kind: type[Message], payload: bytes, value: object) -> object:
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
     if not isinstance(value, dict) or not _has_maps(descriptor):
         return cast("object", value)
-    told = cast("dict[str, Any]", value)
+    json_object = cast("dict[str, Any]", value)
     parts = list(_parts(payload))
     for field in descriptor.fields:
-        if field.message_type is None or field.json_name not in told:
+        if field.message_type is None or field.json_name not in json_object:
             continue
         inner = message_factory.GetMessageClass(field.message_type)
         bodies = [body for number, body in parts if number == field.number]
-        shown: Any = told[field.json_name]
+        shown: Any = json_object[field.json_name]
         if field.message_type.GetOptions().map_entry:
             names = dict.fromkeys(name for body in bodies if (name := _key(inner, body)) in shown)
-            told[field.json_name] = {name: shown[name] for name in (*names, *(shown.keys() - names.keys()))}
+            json_object[field.json_name] = {name: shown[name] for name in (*names, *(shown.keys() - names.keys()))}
         elif isinstance(shown, list):
             pairs = zip(bodies, cast("list[object]", shown), strict=False)
-            told[field.json_name] = [in_order(inner, body, each) for body, each in pairs]
+            json_object[field.json_name] = [in_order(inner, body, each) for body, each in pairs]
         else:
-            told[field.json_name] = in_order(inner, b"".join(bodies), shown)
-    return told
+            json_object[field.json_name] = in_order(inner, b"".join(bodies), shown)
+    return json_object
 
 
 @lru_cache(maxsize=1024)
@@ -126,6 +126,6 @@ def _parts(payload: bytes) -> Iterator[tuple[int, bytes]]:
 
 def _key(entry: type[Message], body: bytes) -> str:
     """Return the key of a map entry in its JSON form."""
-    told = json_format.MessageToDict(entry.FromString(body), always_print_fields_with_no_presence=True)
-    key = told["key"]
+    json_entry = json_format.MessageToDict(entry.FromString(body), always_print_fields_with_no_presence=True)
+    key = json_entry["key"]
     return str(key).lower() if isinstance(key, bool) else str(key)

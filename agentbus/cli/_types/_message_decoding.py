@@ -148,22 +148,22 @@ class DecodedMessage:
 
     def as_json(self) -> dict[str, Any]:
         """Return all available fields for JSON output."""
-        said: dict[str, Any] = {"subject": self.subject, "type": self.type, "source": self.source, "id": self.id}
-        said |= {"time_us": self.time_us, "answers": self.answers, "part": self.part}
-        said |= {"reply": self.reply, "headers": dict(self.headers or {})}
-        said = {key: value for key, value in said.items() if value or key in ("subject", "type")}
+        result: dict[str, Any] = {"subject": self.subject, "type": self.type, "source": self.source, "id": self.id}
+        result |= {"time_us": self.time_us, "answers": self.answers, "part": self.part}
+        result |= {"reply": self.reply, "headers": dict(self.headers or {})}
+        result = {key: value for key, value in result.items() if value or key in ("subject", "type")}
         if self.parts is not None:
-            said["parts"] = self.parts
-        said["bytes"] = len(self.body)
+            result["parts"] = self.parts
+        result["bytes"] = len(self.body)
         if self.signature is not None:
-            said["signature"] = self.signature.as_json()
+            result["signature"] = self.signature.as_json()
         if self.note:
-            said |= {"note": self.note, "hex": self.body[:SHOWN_BYTES].hex()}
+            result |= {"note": self.note, "hex": self.body[:SHOWN_BYTES].hex()}
             if self.fields is not None:
-                said["fields"] = self.fields
+                result["fields"] = self.fields
         else:
-            said["message"] = self.message
-        return said
+            result["message"] = self.message
+        return result
 
     def as_text(self) -> str:
         """Format the message on one line."""
@@ -257,14 +257,16 @@ def _framed(
 
 def _foreign(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> DecodedMessage:
     kind = type_in(subject)
-    said: dict[str, Any] = {"type": kind}
+    content_fields: dict[str, Any] = {"type": kind}
     text = as_text(body)
     if is_json(headers) or not known.get(kind):
-        said |= {"message": text} if text is not None else _unknown(kind, body)
+        content_fields |= {"message": text} if text is not None else _unknown(kind, body)
     else:
-        said = _decoded(kind, body, known)
+        content_fields = _decoded(kind, body, known)
     part, parts = (_number(header(headers or {}, name)) for name in (PART, PARTS))
-    return DecodedMessage(subject=subject, reply=reply, body=body, headers=headers, part=part or 0, parts=parts, **said)
+    return DecodedMessage(
+        subject=subject, reply=reply, body=body, headers=headers, part=part or 0, parts=parts, **content_fields
+    )
 
 
 def _number(text: str) -> int | None:

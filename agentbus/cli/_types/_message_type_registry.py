@@ -136,8 +136,8 @@ class KnownTypes:
         """Convert a payload to protobuf's JSON mapping. Raises `SchemaMismatch` if it cannot be decoded."""
         try:
             kind = self._types[full_name]
-            told = json_format.MessageToDict(kind.FromString(payload), descriptor_pool=self._pools[full_name])
-            return in_order(kind, payload, told)
+            json_value = json_format.MessageToDict(kind.FromString(payload), descriptor_pool=self._pools[full_name])
+            return in_order(kind, payload, json_value)
         except (DecodeError, TypeError, ValueError, RecursionError) as error:
             raise SchemaMismatch(f"not of type {full_name}: {error}") from None
 

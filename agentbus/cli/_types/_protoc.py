@@ -104,8 +104,8 @@ def _protoc(folder: Path, files: Sequence[str], options: Sequence[str]) -> None:
     except OSError as error:
         raise ConfigurationError(f"{command[0]} can't be run: {error.strerror}") from error
     if done.returncode:
-        said = "; ".join((done.stderr or done.stdout).strip().splitlines()) or f"exit status {done.returncode}"
-        raise ConfigurationError(f"protoc: {said}")
+        error_output = "; ".join((done.stderr or done.stdout).strip().splitlines()) or f"exit status {done.returncode}"
+        raise ConfigurationError(f"protoc: {error_output}")
 
 
 def _install(aside: Path, made: Sequence[Path], out: Path) -> list[Path]:

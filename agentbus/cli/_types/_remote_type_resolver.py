@@ -35,8 +35,8 @@ async def described_by(link: CommandConnection, realm: str, agent: str, types: I
     """
     subject = Subjects(realm).agent(agent, DESCRIBE)
     body = DescribeTypes(types=types).SerializeToString()
-    reply, told = await link.ask(subject, body, None, timeout_s=ANSWER_S)
-    if error := foreign_error(told):
+    reply, reply_headers = await link.ask(subject, body, None, timeout_s=ANSWER_S)
+    if error := foreign_error(reply_headers):
         raise SchemaMismatch(f"agent {agent!r} describes no types: {error}")
     return TypeDescriptions.FromString(reply).files
 

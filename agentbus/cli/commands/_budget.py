@@ -55,12 +55,12 @@ async def ls(arguments: Namespace) -> None:
     name = arguments.name if arguments.name == "*" else check_name(arguments.name, "budget")
     async with a_node(arguments) as node:
         found = await budgets.list_budgets(node, name)
-    told = [_as_json(info) for info in found]
+    accounts = [_as_json(info) for info in found]
     if arguments.json:
-        for each in told:
+        for each in accounts:
             output.record(each)
         return
-    rows = [[*(str(each[column.lower()]) for column in COLUMNS[:-1]), ", ".join(each["by"])] for each in told]
+    rows = [[*(str(each[column.lower()]) for column in COLUMNS[:-1]), ", ".join(each["by"])] for each in accounts]
     output.table(COLUMNS, rows, NUMBERS)
 
 
@@ -73,9 +73,9 @@ async def free(arguments: Namespace) -> None:
         freed = await budgets.free(node, check_name(arguments.name, "budget"))
     for info, hold in freed:
         unit: Unit = info.account.unit
-        told = {"budget": info.name, "owner": info.owner, "for": info.account.scope, "node": hold.node}
+        fields = {"budget": info.name, "owner": info.owner, "for": info.account.scope, "node": hold.node}
         if arguments.json:
-            output.record({**told, "freed": amount(hold.reserved, unit), "unit": unit})
+            output.record({**fields, "freed": amount(hold.reserved, unit), "unit": unit})
         else:
             output.line(f"{amount(hold.reserved, unit)} {unit} of node {hold.node} freed, for {info.owner}")
     if not freed:

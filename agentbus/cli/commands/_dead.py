@@ -110,26 +110,28 @@ async def show(arguments: Namespace) -> None:
         if kind and known.get(kind) is None:
             await _learn_type(node, arguments, kind, known)
     known.add_own()
-    look = None
+    verify = None
     if arguments.identity is not None:
         from .._signature_verification import CapturedFrameVerifier
 
-        look = partial(CapturedFrameVerifier(arguments.identity).look, at_s=letter.time_s)
-    seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
-    told = {**_as_json(letter), "messages": seen}
+        verify = partial(CapturedFrameVerifier(arguments.identity).look, at_s=letter.time_s)
+    messages = [
+        _described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, verify)
+    ]
+    fields = {**_as_json(letter), "messages": messages}
     if arguments.json:
-        output.record({**told, "traceback": letter.traceback})
+        output.record({**fields, "traceback": letter.traceback})
         return
-    for name, value in told.items():
+    for name, value in fields.items():
         if name != "messages" and value not in ("", {}):
             output.line(f"{name:<9} {printable(str(value))}")
     for line in letter.traceback.splitlines():
         output.line(printable(line))
-    for message in seen:
+    for message in messages:
         output.line(output.compact(message.get("message", message)))
         if "unknown_fields" in message:
             output.line(f"fields that do not fit the type: {output.compact(message['unknown_fields'])}")
-    if known.get(kind) is None and any("note" in message for message in seen):
+    if known.get(kind) is None and any("note" in message for message in messages):
         output.note(f"No running agent knows the type {kind}. To see field names, give --import MODULE.")
 
 

@@ -221,8 +221,10 @@ async def dry_run(arguments: Namespace) -> None:
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         for kind in (arguments.fault,) if arguments.fault else KINDS:
             request = PlanRequest(kind=kind, agent=arguments.agent, node=arguments.node)
-            body, told = await link.ask(subject, request.SerializeToString(), None, timeout_s=arguments.timeout)
-            error = foreign_error(told)
+            body, reply_headers = await link.ask(
+                subject, request.SerializeToString(), None, timeout_s=arguments.timeout
+            )
+            error = foreign_error(reply_headers)
             if error is not None:
                 raise error
             for action in PlanReply.FromString(body).actions:

@@ -465,11 +465,13 @@ def _revoke(arguments: Namespace) -> int:
     else:
         users = _keys_of(members_of(realm, connect=not arguments.no_push), arguments.who)
     now_s = int(time())
-    there = not arguments.no_push and take_over(realm, now_s)
+    reachable = not arguments.no_push and take_over(realm, now_s)
     jwt = realm.revoke(users[0], now_s, *users[1:])
-    told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
-    waiting = {"sites_waiting": sites_waiting(realm, users, now_s, pushed=bool(told))} if realm.state.sites else {}
-    tell(arguments, {"revoked": users[0], "former_keys": users[1:], "told": told, **waiting})
+    updated_servers = [] if arguments.no_push else pushed(realm, jwt, now_s, there=reachable)
+    waiting = (
+        {"sites_waiting": sites_waiting(realm, users, now_s, pushed=bool(updated_servers))} if realm.state.sites else {}
+    )
+    tell(arguments, {"revoked": users[0], "former_keys": users[1:], "told": updated_servers, **waiting})
     copy_machine_files(
         realm, "A server that loses its disk knows only the revocations in its file until it has rejoined."
     )

@@ -201,7 +201,7 @@ async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> 
 def _tell(arguments: Namespace, server: ForegroundServer) -> None:
 
     address = server.address
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "url": address.url,
         "host": arguments.host,
         "port": address.port,
@@ -216,11 +216,11 @@ def _tell(arguments: Namespace, server: ForegroundServer) -> None:
         "embedded_url": "embedded://" if server.folder == server_folder() else f"embedded://{server.folder}",
     }
     if arguments.show_credentials:
-        told["password"] = address.password
+        fields["password"] = address.password
     if arguments.json:
-        output.record(told)
+        output.record(fields)
         return
-    for name, value in told.items():
+    for name, value in fields.items():
         if value is not None:
             output.line(f"{name.replace('_', ' '):<16}{value}")
     if not arguments.host.startswith(LOOPBACK):
@@ -289,11 +289,11 @@ async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
         ) as server:
             identity = Identity.load(realm.enroller / ENROLLER)
             async with Node(identity=identity, agents={"enroller": Enroller(realm.enroller)}):
-                told = {**files_of(realm), "pid": server.pid}
+                fields = {**files_of(realm), "pid": server.pid}
                 if arguments.websocket is not None:
                     host = urlsplit(realm.public.urls[0]).netloc.rpartition(":")[0]
-                    told["websocket"] = f"wss://{host}:{arguments.websocket}"
-                tell(arguments, told)
+                    fields["websocket"] = f"wss://{host}:{arguments.websocket}"
+                tell(arguments, fields)
                 _warn(realm)
                 await server.wait()
 

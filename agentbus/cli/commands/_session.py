@@ -86,10 +86,10 @@ async def show(arguments: Namespace) -> None:
 
     agent = check_name(arguments.agent, "agent")
     async with a_node(arguments) as node:
-        said = await sessions.read_session(node.transport, node.subjects.realm, agent, arguments.session)
-    if said is None:
+        messages = await sessions.read_session(node.transport, node.subjects.realm, agent, arguments.session)
+    if messages is None:
         raise _missing(agent, arguments.session)
-    for each in said:
+    for each in messages:
         if arguments.json:
             output.record(_record(each))
             continue
@@ -116,28 +116,28 @@ def _missing(agent: str, name: str) -> AgentNotFound:
     return AgentNotFound(f"agent {agent!r} has no session {name!r}. Run `agentbus session ls` to list the sessions")
 
 
-def _text(said: Said) -> str:
+def _text(message: Said) -> str:
     """Return the message's text. A tool result is hidden, because it may repeat a secret argument."""
-    return f"({len(said.text)} characters)" if said.role == "tool" else said.text
+    return f"({len(message.text)} characters)" if message.role == "tool" else message.text
 
 
-def _record(said: Said) -> dict[str, object]:
+def _record(message: Said) -> dict[str, object]:
     return {
-        "role": said.role,
-        "text": _text(said),
-        "calls": [call.name for call in said.calls],
-        "attachments": [image.media_type for image in said.images],
-        "withheld": said.withheld,
+        "role": message.role,
+        "text": _text(message),
+        "calls": [call.name for call in message.calls],
+        "attachments": [image.media_type for image in message.images],
+        "withheld": message.withheld,
     }
 
 
-def _lines(said: Said) -> Sequence[str]:
+def _lines(message: Said) -> Sequence[str]:
     """Format a message as lines that start with its role."""
-    first, *more = _text(said).splitlines() or [""]
-    speaker = f"{said.role} (withheld)" if said.withheld else said.role
+    first, *more = _text(message).splitlines() or [""]
+    speaker = f"{message.role} (withheld)" if message.withheld else message.role
     lines = [f"{speaker}: {first}".rstrip(), *(f"  {line}" for line in more)]
-    lines += (f"  attaches {image.media_type}" for image in said.images)
-    return [*lines, *(f"  calls {call.name}" for call in said.calls)]
+    lines += (f"  attaches {image.media_type}" for image in message.images)
+    return [*lines, *(f"  calls {call.name}" for call in message.calls)]
 
 
 ACTS = {

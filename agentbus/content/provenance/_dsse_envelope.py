@@ -42,12 +42,12 @@ def signable(payload: bytes) -> bytes:
 
 def encode_envelope(payload: bytes, signatures: Sequence[EnvelopeSignature]) -> bytes:
     """The envelope as JSON. Raises `ContentInvalid` if it is larger than `MAX_ENVELOPE`."""
-    told = {
+    envelope = {
         "payload": b64encode(payload).decode(),
         "payloadType": PAYLOAD_TYPE,
         "signatures": [{"keyid": key_id, "sig": b64encode(value).decode()} for key_id, value in signatures],
     }
-    data = json.dumps(told, separators=(",", ":")).encode()
+    data = json.dumps(envelope, separators=(",", ":")).encode()
     _check_size(data)
     return data
 
@@ -83,10 +83,10 @@ def read_base64(text: str, what: str) -> bytes:
         raise ContentInvalid(f"the {what} is not in base 64 ({error}). {AGAIN}") from None
 
 
-def _signature(told: Any) -> EnvelopeSignature:
-    match told:
+def _signature(entry: Any) -> EnvelopeSignature:
+    match entry:
         case {"sig": str(value)}:
-            key_id = told.get("keyid")
+            key_id = entry.get("keyid")
             return EnvelopeSignature(key_id if isinstance(key_id, str) else "", read_base64(value, "signature"))
         case _:
             raise ContentInvalid(f"a signature in the envelope has no 'sig'. {AGAIN}")

@@ -92,7 +92,7 @@ def encode_statement(origin: Origin) -> bytes:
     program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # File names may contain lone surrogates.
     enrolment = [{"name": ENROLMENT, "content": b64encode(origin.enrolment).decode()}] if origin.enrolment else []
     folders = {"folders": [f"ipfs://{cid}" for cid in origin.folders[:MAX_FOLDERS]]} if origin.folders else {}
-    told = {
+    statement = {
         "_type": STATEMENT_TYPE,
         "subject": [_descriptor(origin.cid, origin.sha256)],
         "predicateType": PREDICATE_TYPE,
@@ -109,13 +109,13 @@ def encode_statement(origin: Origin) -> bytes:
             },
         },
     }
-    return json.dumps(told, ensure_ascii=False, separators=(",", ":")).encode()
+    return json.dumps(statement, ensure_ascii=False, separators=(",", ":")).encode()
 
 
 def decode_statement(payload: bytes) -> Origin:
     """Decode a statement. Raises `ContentInvalid` if it is damaged, or was written by another program."""
-    told = read_json(payload, "a statement (in-toto)")
-    match told:
+    statement = read_json(payload, "a statement (in-toto)")
+    match statement:
         case {"_type": str(kind), "predicateType": str(about)} if (kind, about) != (STATEMENT_TYPE, PREDICATE_TYPE):
             raise ContentInvalid(
                 f"the statement has the type {kind[:60]!r} with {about[:60]!r}, but agentbus reads {STATEMENT_TYPE}"
@@ -176,17 +176,17 @@ def _address(uri: object) -> Cid:
     raise ContentInvalid(f"a statement has the invalid address {shown(str(uri))}. {AGAIN}")
 
 
-def _folders(told: Any) -> tuple[Cid, ...]:
-    match told:
+def _folders(value: Any) -> tuple[Cid, ...]:
+    match value:
         case [*uris]:
             return tuple(map(_address, uris[:MAX_FOLDERS]))
         case _:
             return ()
 
 
-def _artifact(told: Any) -> tuple[Cid, str]:
+def _artifact(descriptor: Any) -> tuple[Cid, str]:
     """The address, and the hash if it differs from the hash in the address."""
-    match told:
+    match descriptor:
         case {"uri": str(uri), "digest": {"sha256": str(sha256)}} if DIGEST.fullmatch(sha256):
             cid = _address(uri)
             if sha256 == cid.digest.hex():
@@ -216,8 +216,8 @@ def _time(text: str) -> int:
     raise ContentInvalid(f"the statement has the time {text[:40]!r}, which is not a valid time in UTC. {AGAIN}")
 
 
-def _enrolment(told: list[Any]) -> bytes:
-    for each in told:
+def _enrolment(descriptors: list[Any]) -> bytes:
+    for each in descriptors:
         match each:
             case {"name": str(name), "content": str(content)} if name == ENROLMENT:
                 return read_base64(content, ENROLMENT)

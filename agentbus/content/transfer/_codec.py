@@ -83,16 +83,16 @@ def read_query(payload: bytes) -> Cid:
     return _cid(_read(ContentQuery, payload).root)
 
 
-def held(told: ProviderRecord) -> ContentHeld:
+def held(provider: ProviderRecord) -> ContentHeld:
     """Encode the reply of a holder."""
-    root = told.root.to_bytes()
+    root = provider.root.to_bytes()
     return ContentHeld(
         root=root,
-        store=told.store,
-        readers=told.readers,
-        group=told.group,
-        origin=told.origin,
-        other_origins=told.other_origins,
+        store=provider.store,
+        readers=provider.readers,
+        group=provider.group,
+        origin=provider.origin,
+        other_origins=provider.other_origins,
     )
 
 
@@ -110,7 +110,7 @@ def request(
     root: Cid,
     token: str,
     ask: PlannedRequest,
-    heard: MulticastAck | None,
+    ack: MulticastAck | None,
     *,
     more: bool = False,
     rejected: Cid | None = None,
@@ -119,9 +119,9 @@ def request(
     wire = ContentRequest(root=root.to_bytes(), token=token, first=ask.first, more=more)
     if rejected is not None:
         wire.rejected = rejected.to_bytes()
-    if heard is not None:
+    if ack is not None:
         wire.listens = True
-        wire.heard, wire.room = heard
+        wire.heard, wire.room = ack
     last: Cid | None = None
     for cid, at, length, alone in ask.pieces:
         wire.pieces.add(cid=b"" if cid == last else cid.to_bytes(), at=at, length=length, alone=alone)
@@ -140,9 +140,9 @@ def read_request(payload: bytes) -> PieceRequest:
         if piece.cid:
             cid = _cid(piece.cid)
         pieces.append(Piece(cid, piece.at, piece.length, piece.alone))
-    heard = MulticastAck(wire.heard, wire.room) if wire.listens else None
+    ack = MulticastAck(wire.heard, wire.room) if wire.listens else None
     rejected = _cid(wire.rejected) if wire.rejected else None
-    return PieceRequest(root, wire.token, wire.first, tuple(pieces), heard, wire.more, rejected)
+    return PieceRequest(root, wire.token, wire.first, tuple(pieces), ack, wire.more, rejected)
 
 
 def piece_subject(start: str, number: int, size: int | None) -> str:

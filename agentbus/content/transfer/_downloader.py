@@ -173,10 +173,10 @@ class Fetch:
         else:
             self._admit(inbox, told)
 
-    def _admit(self, inbox: str, told: ProviderRecord) -> None:
-        if self._ear is None and not (self.lazy or self._readers or told.group):
+    def _admit(self, inbox: str, provider: ProviderRecord) -> None:
+        if self._ear is None and not (self.lazy or self._readers or provider.group):
             self._ear = MulticastReceiver(self._bus, self.root, self._hear)
-        self._download.found(inbox, told.store, self._bus.loop.time())
+        self._download.found(inbox, provider.store, self._bus.loop.time())
         self._ask()
 
     def gone(self, inbox: str) -> None:
@@ -225,7 +225,7 @@ class Fetch:
             with suppress(AgentBusError):
                 await asyncio.to_thread(store.abandon, number)
             raise
-        if others := next((told.other_origins for told in self.holders.values() if told.other_origins), ()):
+        if others := next((provider.other_origins for provider in self.holders.values() if provider.other_origins), ()):
             await asyncio.to_thread(store.add_statements, self.root, tree.realm, others)
 
     async def _transfer(self, store: BlockStore, tree: Tree, number: int) -> None:
@@ -268,12 +268,12 @@ class Fetch:
     async def _admit_told(self, store: BlockStore, number: int) -> None:
         """Admits the holders that have answered, after the copy has taken on their terms."""
         while self._told:
-            inbox, told = self._told.popleft()
-            readers = common(self._readers, told.readers)
+            inbox, provider = self._told.popleft()
+            readers = common(self._readers, provider.readers)
             if readers != self._readers:
                 await asyncio.to_thread(store.restrict, number, readers)
                 self._readers = readers
-            self._admit(inbox, told)
+            self._admit(inbox, provider)
 
     def _want_demanded(self) -> None:
         while self._ahead:
@@ -300,12 +300,12 @@ class Fetch:
             return known
         while not self._told:
             await self._wait()
-        inbox, told = self._told.popleft()
-        self._readers = tuple(sorted(told.readers))
+        inbox, provider = self._told.popleft()
+        self._readers = tuple(sorted(provider.readers))
         if not self.lazy or self.root in self._wanted:
             self._download.want(self.root)  # The root can arrive while the store prepares the tree.
-        self._admit(inbox, told)
-        return Tree(root=self.root, realm=realm, readers=self._readers, group=told.group, origin=told.origin)
+        self._admit(inbox, provider)
+        return Tree(root=self.root, realm=realm, readers=self._readers, group=provider.group, origin=provider.origin)
 
     def _checked(self, checked: CheckedBlock) -> None:
         block, below, _ = checked
@@ -380,10 +380,10 @@ class Fetch:
         if token is None:
             token = self._tokens[ask.holder] = secrets.token_hex(12)
             self._desk.issue(token, self, ask.holder)
-        heard = self._ear.tell(ask.holder) if self._ear is not None and not last else None
+        ack = self._ear.tell(ask.holder) if self._ear is not None and not last else None
         more = not last and self._will_ask_more()
         (self._expecting.add if more else self._expecting.discard)(ask.holder)
-        message = request(self.root, token, ask, heard, more=more, rejected=rejected)
+        message = request(self.root, token, ask, ack, more=more, rejected=rejected)
         with suppress(AgentBusError):  # Without a connection, the pieces count as lost.
             self._port.notify(ask.holder, message, partial(self.gone, ask.holder))
 

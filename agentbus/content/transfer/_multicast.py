@@ -82,13 +82,13 @@ class MulticastSender:
     def __len__(self) -> int:
         return len(self._listeners)
 
-    def tell(self, receiver: str, heard: int, room: int, now: float) -> None:
+    def tell(self, receiver: str, ack_position: int, room: int, now: float) -> None:
         """Register a receiver, or record its acknowledgement."""
         listener = self._listeners.get(receiver)
         if listener is None:
             self._listeners[receiver] = MulticastSubscriber(self.sent, self.sent, room, now)
             return
-        listener.heard = max(listener.heard, min(heard, self.sent))
+        listener.heard = max(listener.heard, min(ack_position, self.sent))
         listener.room = room
         listener.told_s = now
 
@@ -96,11 +96,11 @@ class MulticastSender:
         """Remove a receiver from the multicast."""
         self._listeners.pop(receiver, None)
 
-    def way(self, receiver: str, piece: Piece, heard: int, now: float, ahead: int = 0) -> DeliveryMode:
+    def way(self, receiver: str, piece: Piece, acked: int, now: float, ahead: int = 0) -> DeliveryMode:
         """Decide how to deliver a piece to a receiver.
 
         Args:
-            heard: The receiver's position when it requested the piece. Everything multicast after that position was
+            acked: The receiver's position when it requested the piece. Everything multicast after that position was
                 still in flight.
             ahead: The bytes that will be multicast before this piece.
         """
@@ -114,7 +114,7 @@ class MulticastSender:
                 missing &= ~mask
                 oldest = position
         if not missing:
-            if oldest > max(heard, asker.since):
+            if oldest > max(acked, asker.since):
                 return DeliveryMode.SENT
             if sum(listener.since >= oldest for listener in self._listeners.values()) < 2:
                 return DeliveryMode.ALONE  # No other late receiver lacks the piece.
@@ -178,15 +178,15 @@ class MulticastReceiver:
         """Return the acknowledgement for a request to a holder, or None after `close`."""
         if self._subscription is None:
             return None
-        told = self._told[inbox] = MulticastAck(self._heard.get(inbox, 0), self._meter.room)
-        return told
+        ack = self._told[inbox] = MulticastAck(self._heard.get(inbox, 0), self._meter.room)
+        return ack
 
     def behind(self, inbox: str) -> bool:
         """Return whether a holder needs an acknowledgement even though there is nothing to request."""
-        told = self._told.get(inbox)
-        if self._subscription is None or told is None:
+        last_ack = self._told.get(inbox)
+        if self._subscription is None or last_ack is None:
             return False
-        return self._heard.get(inbox, 0) - told.position > told.room // 4
+        return self._heard.get(inbox, 0) - last_ack.position > last_ack.room // 4
 
     def _receive(self, subject: str, data: bytes, reply: str, headers: Headers | None) -> None:
         shared = read_shared(subject, data)

@@ -118,9 +118,9 @@ class Exchange:
         if not self._bus.subjects.is_inbox(inbox):
             return
         for payload in inbound.frame.payloads:
-            told = read_held(payload)
-            for fetch in [fetch for fetch in self._fetches if fetch.root == told.root]:
-                fetch.found(inbox, told)
+            provider = read_held(payload)
+            for fetch in [fetch for fetch in self._fetches if fetch.root == provider.root]:
+                fetch.found(inbox, provider)
 
     def _piece(self, subject: str, data: bytes, reply: str, headers: Headers | None) -> None:
         named = read_subject(subject)

@@ -152,11 +152,11 @@ class Uploader:
                 return
             asker = self._askers[subject] = _Upload(subject, request.root, inbound)
         asker.inbound, asker.more = inbound, request.more
-        heard = request.heard.position if request.heard is not None else 0
+        ack_position = request.heard.position if request.heard is not None else 0
         for number, piece in enumerate(request.pieces, request.first):
             if asker.waiting >= 2 * MOST:  # A correct downloader never requests this much.
                 return
-            asker.pieces.append((number, piece, heard))
+            asker.pieces.append((number, piece, ack_position))
             asker.waiting += max(piece.length, UNIT)
 
     def _rejected(self, cid: Cid, inbound: Inbound) -> None:
@@ -245,8 +245,8 @@ class Uploader:
         sharing, now = self._shared.get(asker.root), self._bus.loop.time()
         size = ahead = 0
         while asker.pieces and size < BATCH:
-            number, piece, heard = asker.pieces[0]
-            way = DeliveryMode.ALONE if sharing is None else sharing.way(asker.subject, piece, heard, now, ahead)
+            number, piece, ack_position = asker.pieces[0]
+            way = DeliveryMode.ALONE if sharing is None else sharing.way(asker.subject, piece, ack_position, now, ahead)
             if way is DeliveryMode.WAIT:
                 break
             asker.pieces.popleft()

@@ -146,18 +146,18 @@ class NativeHistory:
         views = self.with_pins([each.view for each in messages])
         unplaced, known = list(self.images), {each.native: each for each in self.session.said}
         pairs = zip(views, messages, strict=True)
-        said = [self._stored(view, unplaced, message=each.value) for view, each in pairs if not view.pinned]
+        history = [self._stored(view, unplaced, message=each.value) for view, each in pairs if not view.pinned]
         if self.output:
-            said.append(self._stored(Said("assistant", self.output), [], turn=self.session.ctx.message_id))
+            history.append(self._stored(Said("assistant", self.output), [], turn=self.session.ctx.message_id))
         if state is not None:
-            said.append(self._stored(Said("system", "(the state of the agent)"), unplaced, state=state))
-        said = await self._within_limit(
-            [*self.pinned, *(known.get(each.native, each) for each in said), *self._progress()]
+            history.append(self._stored(Said("system", "(the state of the agent)"), unplaced, state=state))
+        history = await self._within_limit(
+            [*self.pinned, *(known.get(each.native, each) for each in history), *self._progress()]
         )
-        if strict and (size := len(encode(said))) > self.limit:
+        if strict and (size := len(encode(history))) > self.limit:
             raise self._full(size, "and nothing more can be dropped. Keep less data in the state")
-        said[-1:] = [replace(each, native_turn=self.session.ctx.message_id) for each in said[-1:]]
-        await self.session.replace(said)
+        history[-1:] = [replace(each, native_turn=self.session.ctx.message_id) for each in history[-1:]]
+        await self.session.replace(history)
 
     async def store_progress(self) -> None:
         """Store `progress`, and leave the messages as they are."""
@@ -188,30 +188,32 @@ class NativeHistory:
     def _progress(self) -> list[Said]:
         return [self._stored(Said("system", PROGRESS), [], progress=self.progress)] if self.progress else []
 
-    async def _within_limit(self, said: list[Said]) -> list[Said]:
+    async def _within_limit(self, messages: list[Said]) -> list[Said]:
         """Drop or summarize the turns that the model's context or the session cannot hold."""
-        starts = [position for position, each in enumerate(said) if each.role == "user" and not each.pinned]
+        starts = [position for position, each in enumerate(messages) if each.role == "user" and not each.pinned]
         left, end = self.outgrown.copy(), 0
         for start, following in zip(starts, starts[1:], strict=False):  # noqa: RUF007
-            if left[said[start].text] < 1:
+            if left[messages[start].text] < 1:
                 break
-            left[said[start].text], end = left[said[start].text] - 1, following
-        gone = {position for position, each in enumerate(said[:end]) if each.role != "system" and not each.pinned}
-        sizes = [0 if position in gone else len(encode([each])) for position, each in enumerate(said)]
+            left[messages[start].text], end = left[messages[start].text] - 1, following
+        gone = {position for position, each in enumerate(messages[:end]) if each.role != "system" and not each.pinned}
+        sizes = [0 if position in gone else len(encode([each])) for position, each in enumerate(messages)]
         if sum(sizes) > self.limit:
             if self.session.overflow == "refuse":
                 raise self._full(sum(sizes), "and it has overflow='refuse'. Use another session")
-            gone |= {position for position in oldest(said, sizes, self.limit // 2) if position < max(starts, default=0)}
+            gone |= {
+                position for position in oldest(messages, sizes, self.limit // 2) if position < max(starts, default=0)
+            }
         if not gone:
-            return said
+            return messages
         room = self.limit - sum(size for position, size in enumerate(sizes) if position not in gone)
-        return [self._native(each) for each in await self.session.without(said, gone, room // 3)]
+        return [self._native(each) for each in await self.session.without(messages, gone, room // 3)]
 
-    def _native(self, said: Said) -> Said:
+    def _native(self, message: Said) -> Said:
         """Convert a message of a summary."""
-        if said.native or said.pinned or self._format is None:
-            return said
-        return self._stored(said, [], message=self._format.dump(self._format.plain(said)))
+        if message.native or message.pinned or self._format is None:
+            return message
+        return self._stored(message, [], message=self._format.dump(self._format.plain(message)))
 
     def _full(self, size: int, why: str) -> SessionFull:
         self.is_full = True
@@ -232,10 +234,10 @@ class NativeHistory:
         view = valid(replace(view, text=cut(view.text, VIEW_BYTES), calls=calls))
         return replace(view, images=tuple(images), native=native.encode("utf-8", "replace").decode())
 
-    def _record(self, said: Said) -> dict[str, Any]:
-        native, missing = said.native, {image.cid for image in said.images}
+    def _record(self, message: Said) -> dict[str, Any]:
+        native, missing = message.native, {image.cid for image in message.images}
         for image in self.images:
-            if image in said.images:
+            if image in message.images:
                 missing.discard(image.cid)
                 for reference, data in encodings(image):
                     native = native.replace(reference, data)
@@ -247,10 +249,10 @@ class NativeHistory:
         return record
 
 
-def progress_in(said: Sequence[Said]) -> dict[str, Any]:
+def progress_in(messages: Sequence[Said]) -> dict[str, Any]:
     """Return the progress that is stored among these messages, without its images."""
     with suppress(ValueError, KeyError, TypeError):  # reading the history reports the damage
-        for each in said:
+        for each in messages:
             if (each.role, each.text) == ("system", PROGRESS):
                 return json.loads(each.native)["progress"]
     return {}

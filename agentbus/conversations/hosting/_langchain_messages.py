@@ -31,13 +31,15 @@ def _view(message: BaseMessage) -> Said:
     return Said(ROLES.get(message.type, "assistant"), str(message.text), shown, getattr(message, "tool_call_id", ""))
 
 
-def _plain(said: Said) -> BaseMessage:
-    name = f"agentbus-settings-{said.role}" if said.pinned else None  # `add_messages` replaces a message by its id
-    if said.role != "user":
-        return AIMessage(said.text, id=name)
-    content: list[Any] = [{"type": "text", "text": said.text}] if said.text else []
-    content += [{"type": "image_url", "image_url": {"url": data_url(image)}} for image in said.images]
-    return HumanMessage(content if said.images else said.text, id=name)
+def _plain(message: Said) -> BaseMessage:
+    name = (
+        f"agentbus-settings-{message.role}" if message.pinned else None
+    )  # `add_messages` replaces a message by its id
+    if message.role != "user":
+        return AIMessage(message.text, id=name)
+    content: list[Any] = [{"type": "text", "text": message.text}] if message.text else []
+    content += [{"type": "image_url", "image_url": {"url": data_url(image)}} for image in message.images]
+    return HumanMessage(content if message.images else message.text, id=name)
 
 
 def _dump(message: BaseMessage) -> Any:

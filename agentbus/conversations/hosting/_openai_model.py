@@ -46,10 +46,10 @@ def _view(item: dict[str, Any]) -> Said:
     return Said("user" if item.get("role") == "user" else "assistant", text, calls)
 
 
-def _plain(said: Said) -> dict[str, Any]:
-    content = [{"type": "input_text", "text": said.text}] if said.text else []
-    content += [{"type": "input_image", "image_url": data_url(image), "detail": "auto"} for image in said.images]
-    return {"role": said.role, "content": content if said.images else said.text}
+def _plain(message: Said) -> dict[str, Any]:
+    content = [{"type": "input_text", "text": message.text}] if message.text else []
+    content += [{"type": "input_image", "image_url": data_url(image), "detail": "auto"} for image in message.images]
+    return {"role": message.role, "content": content if message.images else message.text}
 
 
 def _with_text(item: dict[str, Any], text: str) -> dict[str, Any]:

@@ -16,16 +16,16 @@ MESSAGES = native.ModelMessagesTypeAdapter
 Messages = Sequence[native.ModelMessage]
 
 
-def prompt_of(said: Said) -> Any:
+def prompt_of(message: Said) -> Any:
     """Return the text and the images of a question."""
-    images = [native.BinaryContent(image.data, media_type=image.media_type) for image in said.images]
-    return [*filter(None, [said.text]), *images] if images else said.text
+    images = [native.BinaryContent(image.data, media_type=image.media_type) for image in message.images]
+    return [*filter(None, [message.text]), *images] if images else message.text
 
 
-def _plain(said: Said) -> native.ModelMessage:
-    if said.role == "user":
-        return native.ModelRequest([native.UserPromptPart(prompt_of(said))])
-    return native.ModelResponse([native.TextPart(said.text)])
+def _plain(message: Said) -> native.ModelMessage:
+    if message.role == "user":
+        return native.ModelRequest([native.UserPromptPart(prompt_of(message))])
+    return native.ModelResponse([native.TextPart(message.text)])
 
 
 def _view(message: native.ModelMessage) -> Said:

@@ -51,10 +51,10 @@ class TurnFitting:
         except Exception as error:
             raise self._costs.model_error(error) or error from None
 
-    async def _summarize(self, said: Sequence[Said]) -> str:
-        questions = tuple(_questions(said))
+    async def _summarize(self, messages: Sequence[Said]) -> str:
+        questions = tuple(_questions(messages))
         if questions not in self._summaries:
-            self._summaries[questions] = await summary(self, said, ContextWindow())
+            self._summaries[questions] = await summary(self, messages, ContextWindow())
         return self._summaries[questions]
 
 
@@ -175,6 +175,6 @@ class RequestFitter(Generic[M]):
         return [each for position, each in enumerate(self._views) if position not in self._kept]
 
 
-def _questions(said: Sequence[Said]) -> list[str]:
+def _questions(messages: Sequence[Said]) -> list[str]:
     """Return the questions in the form in which a session shows them."""
-    return [cut(each.text, VIEW_BYTES) for each in said if each.role == "user" and not each.pinned]
+    return [cut(each.text, VIEW_BYTES) for each in messages if each.role == "user" and not each.pinned]

@@ -99,14 +99,16 @@ class AnswerRecorder:
             raise ConfigurationError(f"record={str(self._path)!r}: {error.strerror}") from error
 
 
-def question_of(name: str, said: Sequence[Said], offers: Sequence[ToolDefinition], options: Options = DEFAULTS) -> Form:
+def question_of(
+    name: str, messages: Sequence[Said], offers: Sequence[ToolDefinition], options: Options = DEFAULTS
+) -> Form:
     """Return a question in the form in which it is recorded."""
-    question = {"messages": messages_of([_hashed(each) for each in said]), "model": name, "tools": tools_of(offers)}
+    question = {"messages": messages_of([_hashed(each) for each in messages]), "model": name, "tools": tools_of(offers)}
     return {**question, "settings": dict(options.settings)} if options.settings else question
 
 
-def _hashed(said: Said) -> Said:
-    return replace(said, images=tuple(replace(image, data=sha256(image.data).digest()) for image in said.images))
+def _hashed(message: Said) -> Said:
+    return replace(message, images=tuple(replace(image, data=sha256(image.data).digest()) for image in message.images))
 
 
 def _written(piece: AnswerPiece) -> object:

@@ -94,20 +94,20 @@ class Replay:
         answer. A turn leaves such a question out, or follows it with the part of the answer that arrived.
         """
         messages: list[Form] = question["messages"]
-        said: list[Said] = []
+        history: list[Said] = []
         for number, message in enumerate(messages, 1):
             calls = tuple(call_of(call, 0) for call in message.get("tool_calls", ()))
-            said.append(Said(message["role"], message["content"] or "", calls, message.get("tool_call_id", "")))
+            history.append(Said(message["role"], message["content"] or "", calls, message.get("tool_call_id", "")))
             if number == len(messages) or messages[number]["role"] != "user" or message["role"] == "assistant":
                 continue
             failed = self._recorded.get(_key({**question, "messages": messages[:number]}))
             if failed is None:
                 continue
             if text := "".join(piece for _, piece in failed.answers[-1] if isinstance(piece, str)):
-                said.append(Said("assistant", text))
+                history.append(Said("assistant", text))
             elif message["role"] == "user":
-                said.pop()
-        return messages_of(repaired(said))
+                history.pop()
+        return messages_of(repaired(history))
 
     def _nearest(self, question: Form) -> str:
         key = _key(question)
@@ -178,8 +178,8 @@ def _load(path: str) -> list[tuple[Form, Answer, bool]]:
             answer: Answer = [(float(pause_s), _piece(piece)) for pause_s, piece in entry["answer"]]
             found.append((question, answer, "format" in entry))
         except (ValueError, TypeError, KeyError) as error:
-            told = f"{type(error).__name__}: {error}"
-            raise ConfigurationError(f"{path}, line {number} is not a recorded answer: {told}") from None
+            reason = f"{type(error).__name__}: {error}"
+            raise ConfigurationError(f"{path}, line {number} is not a recorded answer: {reason}") from None
     return found
 
 

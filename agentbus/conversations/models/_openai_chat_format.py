@@ -19,9 +19,9 @@ DEEPEST = 64
 """Levels of JSON that are sent back to a server. Common parsers stop at 100 or 128."""
 
 
-def messages_of(said: Sequence[Said]) -> list[Form]:
+def messages_of(messages: Sequence[Said]) -> list[Form]:
     """The conversation as the ``messages`` of a request."""
-    return [_message(one) for one in said]
+    return [_message(one) for one in messages]
 
 
 def tools_of(offers: Sequence[ToolDefinition]) -> list[Form]:
@@ -35,19 +35,19 @@ def tools_of(offers: Sequence[ToolDefinition]) -> list[Form]:
     ]
 
 
-def _message(said: Said) -> Form:
-    if said.role == "tool":
-        return {"role": "tool", "tool_call_id": said.call_id, "content": said.text}
-    if said.images:
-        text = [{"type": "text", "text": said.text}] if said.text.strip() else []
-        return {"role": said.role, "content": [*text, *map(_image, said.images)]}
-    if not said.calls:
-        return {"role": said.role, "content": said.text}
+def _message(message: Said) -> Form:
+    if message.role == "tool":
+        return {"role": "tool", "tool_call_id": message.call_id, "content": message.text}
+    if message.images:
+        text = [{"type": "text", "text": message.text}] if message.text.strip() else []
+        return {"role": message.role, "content": [*text, *map(_image, message.images)]}
+    if not message.calls:
+        return {"role": message.role, "content": message.text}
     calls = [
         {"id": call.id, "type": "function", "function": {"name": call.name, "arguments": _object(call.arguments)}}
-        for call in said.calls
+        for call in message.calls
     ]
-    return {"role": said.role, "content": said.text or None, "tool_calls": calls}
+    return {"role": message.role, "content": message.text or None, "tool_calls": calls}
 
 
 def _image(image: Image) -> Form:

@@ -103,8 +103,8 @@ class OpenAIModel:
                     yield AnswerProgress(assembly.unseen - before)
                 if text:
                     yield text
-        for heard in assembly.end():
-            yield heard
+        for piece in assembly.end():
+            yield piece
 
     async def aclose(self) -> None:
         """Closes all connections."""

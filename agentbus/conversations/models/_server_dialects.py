@@ -173,7 +173,7 @@ class ChatRequest:
     """One request to a model, whose body can be built in any `Dialect`.
 
     Args:
-        said: The history.
+        messages: The history.
         offers: The tools.
         options: The caller's options.
         identity: Identifies the model. Only its own unknown fields are sent back to it.
@@ -183,9 +183,11 @@ class ChatRequest:
         has_schema: Whether a schema can be sent. It is not sent with tools, because many servers then call no tool.
     """
 
-    def __init__(self, said: Sequence[Said], offers: Sequence[ToolDefinition], options: Options, identity: str) -> None:
-        self._said = said
-        self._extras = [Fields.decode(each.extra, identity) for each in said]
+    def __init__(
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], options: Options, identity: str
+    ) -> None:
+        self._said = messages
+        self._extras = [Fields.decode(each.extra, identity) for each in messages]
         self._offers = offers
         self._options = options
         self.fields = frozenset(name for extra in self._extras if extra for name in extra.names)
@@ -213,11 +215,11 @@ def _with_reasoning(message: Form) -> Form:
     return {**message, REASONING: message.get(REASONING) or " "} if message["role"] == "assistant" else message
 
 
-def _portable(said: Sequence[Said], *, short_ids: bool) -> Iterator[Said]:
+def _portable(messages: Sequence[Said], *, short_ids: bool) -> Iterator[Said]:
     """The history with a different id for each call, with valid names of tools, and without empty questions."""
     used: set[str] = {""}
     waiting: list[tuple[str, str]] = []  # the id that the model gave to each open call, and the id that is sent
-    for each in said:
+    for each in messages:
         if each.calls:
             waiting = [(call.id, _unused("" if short_ids else call.id, used)) for call in each.calls]
             calls = (

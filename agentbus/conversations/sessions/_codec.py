@@ -16,7 +16,7 @@ FORMAT = 1
 """The format that is written. Raise it when older releases would misread the new one."""
 
 
-def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
+def encode(messages: Iterable[Said], *, images: bool = False) -> bytes:
     """Encode a history. Images are stored as addresses, and their data is included only with `images`."""
     return SessionHistory(
         said=[
@@ -37,7 +37,7 @@ def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
                 native_turn=each.native_turn,
                 pinned=each.pinned,
             )
-            for each in said
+            for each in messages
         ]
     ).SerializeToString()
 

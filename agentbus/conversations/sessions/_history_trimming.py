@@ -15,10 +15,10 @@ from .._chat_types import Call, Said
 NO_RESULT = "No result: the turn ended before this tool did. The tool may have done its work."
 
 
-def open_calls(said: Sequence[Said]) -> list[str]:
+def open_calls(messages: Sequence[Said]) -> list[str]:
     """The ids of the calls at the end of a history that have no result yet."""
     answered: list[str] = []
-    for each in reversed(said):
+    for each in reversed(messages):
         if each.role != "tool":
             calls = [call.id for call in each.calls]
             for call_id in answered:
@@ -29,18 +29,18 @@ def open_calls(said: Sequence[Said]) -> list[str]:
     return []
 
 
-def closing(said: Sequence[Said]) -> tuple[Said, ...]:
+def closing(messages: Sequence[Said]) -> tuple[Said, ...]:
     """Return the placeholder results that the end of a history needs before a model accepts it."""
-    return tuple(Said("tool", NO_RESULT, call_id=call_id) for call_id in open_calls(said))
+    return tuple(Said("tool", NO_RESULT, call_id=call_id) for call_id in open_calls(messages))
 
 
-def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
-    """Prepare `new` for appending to `said` by adding missing results and fixing invalid text.
+def joined(history: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
+    """Prepare `new` for appending to `history` by adding missing results and fixing invalid text.
 
     Raises:
         ConfigurationError: A result has no matching call.
     """
-    waiting, found = open_calls(said), list[Said]()
+    waiting, found = open_calls(history), list[Said]()
     for each in map(valid, new):
         if each.role != "tool":
             found += (Said("tool", NO_RESULT, call_id=call_id) for call_id in waiting)
@@ -56,10 +56,10 @@ def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
     return tuple(found)
 
 
-def valid(said: Said) -> Said:
+def valid(message: Said) -> Said:
     """Return the message with valid Unicode in all its strings."""
-    calls = tuple(Call(_text(call.id), _text(call.name), _text(call.arguments)) for call in said.calls)
-    return replace(said, text=_text(said.text), calls=calls, call_id=_text(said.call_id))
+    calls = tuple(Call(_text(call.id), _text(call.name), _text(call.arguments)) for call in message.calls)
+    return replace(message, text=_text(message.text), calls=calls, call_id=_text(message.call_id))
 
 
 def _text(text: str) -> str:
@@ -71,7 +71,7 @@ def _text(text: str) -> str:
     return text
 
 
-def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[int]:
+def oldest(messages: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[int]:
     """Return the positions of the messages to drop so that the others take at most `room` bytes.
 
     Whole turns (a question and all that followed it) are dropped, oldest first. If the last turn alone is too long, its
@@ -80,7 +80,7 @@ def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[i
     """
     gone: set[int] = set()
     size = sum(sizes)
-    for part in _parts(said):
+    for part in _parts(messages):
         if size <= room:
             break
         gone.update(part)
@@ -88,19 +88,19 @@ def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[i
     return frozenset(gone)
 
 
-def _parts(said: Sequence[Said]) -> Iterator[list[int]]:
+def _parts(messages: Sequence[Said]) -> Iterator[list[int]]:
     """Yield the groups of messages that can be dropped, in the order of dropping."""
-    spoken = [position for position, each in enumerate(said) if each.role != "system" and not each.pinned]
-    last = max((position for position in spoken if said[position].role == "user"), default=-1)
-    yield from _split(said, [position for position in spoken if position < last], "user")
-    yield from list(_split(said, [position for position in spoken if position > last], "assistant"))[:-1]
+    droppable = [position for position, each in enumerate(messages) if each.role != "system" and not each.pinned]
+    last = max((position for position in droppable if messages[position].role == "user"), default=-1)
+    yield from _split(messages, [position for position in droppable if position < last], "user")
+    yield from list(_split(messages, [position for position in droppable if position > last], "assistant"))[:-1]
 
 
-def _split(said: Sequence[Said], positions: Sequence[int], begins: str) -> Iterator[list[int]]:
+def _split(messages: Sequence[Said], positions: Sequence[int], begins: str) -> Iterator[list[int]]:
     """Split the positions into groups that each start with the role `begins`."""
     part: list[int] = []
     for position in positions:
-        if said[position].role == begins and part:
+        if messages[position].role == begins and part:
             yield part
             part = []
         part.append(position)

@@ -90,11 +90,11 @@ class Attachments:
                         self._data[cid] = each.data or await _fetched(self._ctx, each.cid)
         return tuple(map(Image, kinds, cids))
 
-    async def adopt(self, said: Sequence[Said]) -> list[Said]:
+    async def adopt(self, messages: Sequence[Said]) -> list[Said]:
         """Store the images of a supplied history. A note replaces the oldest ones if all would exceed the limits."""
-        found, room, count = list(said), MOST_BYTES, MOST
-        for position in reversed([position for position, each in enumerate(said) if each.images]):
-            message = said[position]
+        found, room, count = list(messages), MOST_BYTES, MOST
+        for position in reversed([position for position, each in enumerate(messages) if each.images]):
+            message = messages[position]
             room, count = room - sum(len(image.data) for image in message.images), count - len(message.images)
             if room < 0 or count < 0:
                 found[position] = without_images(message)
@@ -104,12 +104,12 @@ class Attachments:
             found[position] = replace(message, images=images)
         return found
 
-    async def loaded(self, said: Sequence[Said]) -> Sequence[Said]:
+    async def loaded(self, messages: Sequence[Said]) -> Sequence[Said]:
         """The messages with the data of their images. A note replaces each image that cannot be fetched, and the oldest
         images if all would exceed `MOST_BYTES`."""
-        found, room = list(said), MOST_BYTES
-        for position in reversed([position for position, each in enumerate(said) if each.images]):
-            message = said[position]
+        found, room = list(messages), MOST_BYTES
+        for position in reversed([position for position, each in enumerate(messages) if each.images]):
+            message = messages[position]
             data = await asyncio.gather(*(self._load(image.cid) for image in message.images)) if room >= 0 else []
             room -= sum(len(each or b"") for each in data)
             pairs = zip(message.images, data, strict=False)
@@ -173,9 +173,9 @@ class Attachments:
         return str(added or root)
 
 
-def without_images(said: Said) -> Said:
+def without_images(message: Said) -> Said:
     """The message with a note in place of each image."""
-    return replace(said, text=_noted(said, 0), images=()) if said.images else said
+    return replace(message, text=_noted(message, 0), images=()) if message.images else message
 
 
 async def watch_removals(ctx: Context, bucket: Store) -> None:
@@ -184,7 +184,7 @@ async def watch_removals(ctx: Context, bucket: Store) -> None:
         _station(ctx).bus.shared(_Removals).watch(ctx, bucket)
 
 
-async def remove_everywhere(bucket: Store, agent: str, said: Sequence[Said]) -> None:
+async def remove_everywhere(bucket: Store, agent: str, messages: Sequence[Said]) -> None:
     """Removes the images of a deleted session from this user's store at once, and from the agent's nodes soon."""
 
     def remove() -> None:
@@ -195,7 +195,7 @@ async def remove_everywhere(bucket: Store, agent: str, said: Sequence[Said]) -> 
             finally:
                 leave_store(folder)
 
-    if cids := [image.cid for each in said for image in each.images]:
+    if cids := [image.cid for each in messages for image in each.images]:
         await _announce(bucket, agent, cids)
         with suppress(AgentBusError, OSError):  # the agent's nodes remove them, too
             await asyncio.to_thread(remove)
@@ -285,8 +285,8 @@ def _sender_may_read(ctx: Context, trees: Sequence[Tree]) -> bool:
     return may_read(inbound, trees)
 
 
-def _noted(said: Said, kept: int) -> str:
-    return "\n".join(filter(None, [said.text, *[MISSING] * (len(said.images) - kept)]))
+def _noted(message: Said, kept: int) -> str:
+    return "\n".join(filter(None, [message.text, *[MISSING] * (len(message.images) - kept)]))
 
 
 def _station(ctx: Context) -> ContentBackend:

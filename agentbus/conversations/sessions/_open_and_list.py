@@ -247,14 +247,14 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
     bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))
     while (entry := await get_confirmed(bucket, key)) is not None:
         head = decode_head(entry.value, f"session {name!r}")
-        said: Sequence[Said] = ()
+        messages: Sequence[Said] = ()
         with suppress(CheckpointInvalid):  # the images of a damaged session expire
-            said = decode(b"".join([*await read_rest(bucket, key, head, name), head.tail]), name)
+            messages = decode(b"".join([*await read_rest(bucket, key, head, name), head.tail]), name)
         try:
             await bucket.commit([*removed(key, head), Delete(key, entry.revision, ttl_s=FORGOTTEN_S)])
         except Conflict:  # a turn has just added to it
             continue
-        await remove_everywhere(bucket, agent, said)
+        await remove_everywhere(bucket, agent, messages)
         return True
     return False
 

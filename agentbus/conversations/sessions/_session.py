@@ -167,15 +167,15 @@ class Session:
             return
         self._outdated, self._state = stored, _State((*pinned, *own), len(encode((*pinned, *own))))
 
-    def _newest(self, pinned: Sequence[Said], said: list[Said]) -> list[Said]:
+    def _newest(self, pinned: Sequence[Said], messages: list[Said]) -> list[Said]:
         """Drop the oldest turns of a supplied history. A summary has to wait until the turn has a model."""
         if self.overflow != "drop_oldest":
-            return said
-        sizes = [len(encode([each])) for each in said]
+            return messages
+        sizes = [len(encode([each])) for each in messages]
         if sum(sizes) <= (room := self._limit - len(encode(pinned))):
-            return said
-        gone = oldest([*said, Said("user", "")], [*sizes, 0], room // 2)
-        return [each for position, each in enumerate(said) if position not in gone]
+            return messages
+        gone = oldest([*messages, Said("user", "")], [*sizes, 0], room // 2)
+        return [each for position, each in enumerate(messages) if position not in gone]
 
     async def _mark(self, ask: Ask) -> None:
         """Record the chat that the client has after this turn, so that its next question finds the session."""
@@ -221,16 +221,16 @@ class Session:
         if self._unsure is not None:
             await self._was_stored(())
 
-    async def _replace(self, said: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
+    async def _replace(self, added: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
         old = self._state.said
         if self._outdated is not None:
             old += self._outdated
         elif not self._archive.worn and self._continues(history):
             new = history[len(old) :]
-            await self._store(said, self._with(new), self._archive.add(encode(new)))
+            await self._store(added, self._with(new), self._archive.add(encode(new)))
             return
         data = encode(history)
-        await self._store(said, _State(history, len(data)), self._archive.rewrite(data))
+        await self._store(added, _State(history, len(data)), self._archive.rewrite(data))
         kept = {image for each in history for image in each.images}
         with suppress(AgentBusError):  # they expire in any case
             await self.attachments.remove(image for each in old for image in each.images if image not in kept)
@@ -242,14 +242,14 @@ class Session:
     def _with(self, new: tuple[Said, ...]) -> _State:
         return _State(self._state.said + new, self._state.size + len(encode(new)))
 
-    async def _store(self, said: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
+    async def _store(self, added: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
         try:
             await writing
         finally:
-            self._unsure = (said, state) if self._archive.undecided else None
+            self._unsure = (added, state) if self._archive.undecided else None
         self._state, self._outdated = state, None
 
-    async def _was_stored(self, said: tuple[Said, ...]) -> bool:
+    async def _was_stored(self, messages: tuple[Said, ...]) -> bool:
         """Repeat the unacknowledged write, and return whether it stored exactly these messages."""
         assert self._unsure is not None
         before, state = self._unsure
@@ -257,7 +257,7 @@ class Session:
             await self._store(before, state, self._archive.finish())
         except StorageFull:  # the call of that write has failed already, and the next write may need less room
             return False
-        return before == said
+        return before == messages
 
     # -- the limit -------------------------------------------------------------------------------------------------
 
@@ -271,11 +271,11 @@ class Session:
         if self.overflow == "refuse":
             free = self._limit - self._state.size - len(encode(coming))
             return max((free * 3 // 4 if for_results else free) - FRAMING, 0)
-        said = [*self._state.said, *coming]
-        question = next((each for each in reversed(said) if each.role == "user"), None)
-        staying = [each for each in said if each.role == "system" or each.pinned or each is question]
+        messages = [*self._state.said, *coming]
+        question = next((each for each in reversed(messages) if each.role == "user"), None)
+        staying = [each for each in messages if each.role == "system" or each.pinned or each is question]
         if for_results:
-            staying += said[-len(coming) - 1 :]
+            staying += messages[-len(coming) - 1 :]
         return max((self._limit - len(encode(staying))) * 3 // 4 - FRAMING, 0)
 
     async def within_limit(self, history: tuple[Said, ...]) -> tuple[Said, ...]:

@@ -126,10 +126,10 @@ def _digest(role: str, text: str, images: Iterable[bytes]) -> bytes:
     return sha256(b"".join([sha256(f"{role} {words}".encode("utf-8", "replace")).digest(), *hashes])).digest()
 
 
-def possible_answers(said: Sequence[Said]) -> set[str]:
+def possible_answers(messages: Sequence[Said]) -> set[str]:
     """Return what the last turn may have sent: all text of the model, as `talk` does, or only its last message."""
-    question = max((position for position, each in enumerate(said) if each.role == "user"), default=-1)
-    texts = [each.text for each in said[question + 1 :] if each.role == "assistant"]
+    question = max((position for position, each in enumerate(messages) if each.role == "user"), default=-1)
+    texts = [each.text for each in messages[question + 1 :] if each.role == "assistant"]
     if not texts:
         return set()
     lasts = {texts[-1], "" if texts[-1] == EMPTY_ANSWER else texts[-1]}

@@ -61,22 +61,22 @@ class HostedModel(Agent):
                 yield piece
 
     async def _pieces(self, asked: AskModel, ctx: Context) -> AsyncGenerator[ModelPiece, None]:
-        said, offers = decode_question(asked)
+        messages, offers = decode_question(asked)
         session, turn = (f"{ctx.sender}/{name}" for name in (asked.session, asked.turn))
         options, has_options = decode_options(asked), asked.HasField("options")
         if has_options and self.context:
-            self._check_size(said, offers, asked.options.context)
+            self._check_size(messages, offers, asked.options.context)
         options = replace(options, settings={**options.settings, **self.settings})
         model = self._answering(ctx, session=session, turn=turn, options=options)
-        async with aclosing(answered(ctx, model, said, offers, asked.longest)) as pieces:
+        async with aclosing(answered(ctx, model, messages, offers, asked.longest)) as pieces:
             async for piece in pieces:
                 if has_options or not isinstance(piece, Extra | AnswerProgress):
                     yield encode(piece)
 
-    def _check_size(self, said: Sequence[Said], offers: Sequence[ToolDefinition], assumed: int) -> None:
+    def _check_size(self, messages: Sequence[Said], offers: Sequence[ToolDefinition], assumed: int) -> None:
         """Refuse a long history as a server would, so that the caller learns the context size and shortens it."""
-        scale, size = Scale.of(said), request_size(said, offers)
-        can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in said)
+        scale, size = Scale.of(messages), request_size(messages, offers)
+        can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in messages)
         room = ContextWindow(self.context, self.longest).room(scale)
         if size > (room if can_shorten else scale.size_of(round(CERTAINLY * self.context))):
             raise ModelRefused(

@@ -174,10 +174,10 @@ class Arguments:
             given = self._model.model_validate_json(written.strip().encode("utf-8", "replace") or b"{}")
         except ValidationError as error:
             found = error.errors(include_url=False, include_context=False)
-            told = [self._said(cast("dict[str, Any]", each)) for each in found[:MOST]]
+            mistakes = [self._said(cast("dict[str, Any]", each)) for each in found[:MOST]]
             if len(found) > MOST:
-                told.append(f"{len(found) - MOST} more mistakes")
-            raise WrongArguments(f"Not called: {'; '.join(told)}. {self.usage}") from None
+                mistakes.append(f"{len(found) - MOST} more mistakes")
+            raise WrongArguments(f"Not called: {'; '.join(mistakes)}. {self.usage}") from None
         except Exception as error:  # pydantic passes on what a validator or a default factory raises
             why = f"{type(error).__name__}: {clip(said(error), 300)}"
             raise WrongArguments(f"Not called: the arguments could not be checked ({why}). {self.usage}") from None
@@ -194,8 +194,10 @@ class Arguments:
         if not kinds:
             return "Write {}: it takes no arguments."
         needed: list[str] = self.schema.get("required", [])
-        told = [f'"{name}": {_brief(kind)}{"" if name in needed else " (optional)"}' for name, kind in kinds.items()]
-        return f"Write one JSON object: {{{', '.join(told)}}}."
+        descriptions = [
+            f'"{name}": {_brief(kind)}{"" if name in needed else " (optional)"}' for name, kind in kinds.items()
+        ]
+        return f"Write one JSON object: {{{', '.join(descriptions)}}}."
 
     def _said(self, error: dict[str, Any]) -> str:
         where = clip(".".join(map(str, error["loc"])), 200)

@@ -198,9 +198,9 @@ def tools_of(agent: Agent) -> Iterator[FunctionTool]:
     """The agent's methods that are marked with `@tool`, base classes' first."""
     for name in dict.fromkeys(name for base in reversed(type(agent).__mro__) for name in vars(base)):
         member = inspect.getattr_static(type(agent), name)
-        told = marked(member) if inspect.isfunction(member) else None
-        if told is not None:
-            yield FunctionTool(getattr(agent, name), told)
+        spec = marked(member) if inspect.isfunction(member) else None
+        if spec is not None:
+            yield FunctionTool(getattr(agent, name), spec)
 
 
 def fits(text: str, agent: str, tool: ToolSpec) -> bool:

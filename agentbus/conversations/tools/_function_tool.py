@@ -65,41 +65,41 @@ class FunctionTool:
 
     async def call_uncut(self, arguments: str, ctx: Context) -> str:
         """Like `call`, but return a result of any length. A failure is a `FailureText`."""
-        told, secret = self.marked, has_secrets(self.offer)
+        spec, secret = self.marked, has_secrets(self.offer)
         try:
-            given = told.arguments.read(arguments)
+            given = spec.arguments.read(arguments)
         except WrongArguments as error:
-            with tool_call(ctx, told.offer.name) as call:
+            with tool_call(ctx, spec.offer.name) as call:
                 call.fail(error)
             return NotCalledText(error)
-        if told.approval is not None:
-            approval = discreet(told.approval) if secret else told.approval
-            left = {name: value for name, value in told.arguments.defaults.items() if name not in given}
+        if spec.approval is not None:
+            approval = discreet(spec.approval) if secret else spec.approval
+            left = {name: value for name, value in spec.arguments.defaults.items() if name not in given}
             try:
-                await wait_for(approval, told.offer.name, {**given, **left}, ctx)
+                await wait_for(approval, spec.offer.name, {**given, **left}, ctx)
             except (AgentBusError, ValueError) as error:
-                ctx.log.info("tool not approved", tool=told.offer.name, error=worded(error, secret=secret))
-                return NotCalledText(f"{told.offer.name} was not called: {clip(said(error), 2000)}")
-        if told.arguments.context:
-            given[told.arguments.context] = ctx
+                ctx.log.info("tool not approved", tool=spec.offer.name, error=worded(error, secret=secret))
+                return NotCalledText(f"{spec.offer.name} was not called: {clip(said(error), 2000)}")
+        if spec.arguments.context:
+            given[spec.arguments.context] = ctx
         begin = partial(self.function, **given)
         work = begin if is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
-            with tool_call(ctx, told.offer.name) as call:
-                with approved(told):
-                    result = result_of(await within(told.timeout_s, work, ctx, told.offer.name))
+            with tool_call(ctx, spec.offer.name) as call:
+                with approved(spec):
+                    result = result_of(await within(spec.timeout_s, work, ctx, spec.offer.name))
                 call.content = {} if secret else {"arguments": arguments, "result": result}
             return result
         except ToolTimeout:
-            text = f"{told.offer.name} gave no result within {told.timeout_s:g} s. It may have done its work in part."
+            text = f"{spec.offer.name} gave no result within {spec.timeout_s:g} s. It may have done its work in part."
             return FailureText(text)
         except Exception as error:
-            log = ctx.log.bind(tool=told.offer.name, error=worded(error, secret=secret))
+            log = ctx.log.bind(tool=spec.offer.name, error=worded(error, secret=secret))
             if isinstance(error, AgentBusError):
                 log.info("tool declined")
             else:
                 log.error("tool failed", **placed(error, secret=secret))
-            return FailureText(f"{told.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
+            return FailureText(f"{spec.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
 
 
 class ToolFailed(Exception):

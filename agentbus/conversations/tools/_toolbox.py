@@ -40,13 +40,13 @@ class Toolbox:
         """Run a tool call, and return its result or an error message as text for the model."""
         tool = self._tools.get(call.name)
         if tool is None:
-            there = ", ".join(self._tools) or "none"
-            return f"There is no tool {clip(call.name, 80)!r}. The tools are: {there}."
+            tool_names = ", ".join(self._tools) or "none"
+            return f"There is no tool {clip(call.name, 80)!r}. The tools are: {tool_names}."
         secret = has_secrets(tool.offer)
         with act(ctx, f"calls {call.name}", arguments=SECRET if secret else call.arguments) as facts:
             result = await _metered(tool, call.arguments, ctx)
-            told = "error" if isinstance(result, FailureText) else "result"
-            facts[told] = SECRET if secret else str(result)
+            fact_name = "error" if isinstance(result, FailureText) else "result"
+            facts[fact_name] = SECRET if secret else str(result)
         return str(result)
 
 

@@ -61,9 +61,9 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
         parent.tell("finished", accuracy=accuracy(gossip.weights, tests))
 
     async with node_of(arguments, gossip) as node, asyncio.TaskGroup() as tasks:
-        told = [tasks.create_task(parent.listen(lambda _: None)), tasks.create_task(report())]
+        background_tasks = [tasks.create_task(parent.listen(lambda _: None)), tasks.create_task(report())]
         await node.run()
-        for task in told:
+        for task in background_tasks:
             task.cancel()
 
 

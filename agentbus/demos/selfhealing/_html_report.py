@@ -228,8 +228,8 @@ def _answer(verdict: HealingResult) -> str:
 
 def _events(events: Iterable[RunEvent]) -> str:
     rows = "\n".join(
-        f'<tr><td class="number">{event.at_s:.2f}</td><td>{escape(told)}</td></tr>'
+        f'<tr><td class="number">{event.at_s:.2f}</td><td>{escape(sentence)}</td></tr>'
         for event in events
-        if event.what not in QUIET and (told := event.sentence())
+        if event.what not in QUIET and (sentence := event.sentence())
     )
     return f"<table><tbody>\n{rows}\n</tbody></table>"

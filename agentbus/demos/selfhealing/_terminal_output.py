@@ -133,15 +133,15 @@ class HealingLiveView:
         return Group(head, table, brokers, Text(), *lines)
 
 
-def news(event: RunEvent, said: deque[tuple[RunEventKind, str, str]]) -> bool:
-    """Return whether an event should be shown, and remember it in `said`. Of equal reports, only the first is shown."""
+def news(event: RunEvent, recent: deque[tuple[RunEventKind, str, str]]) -> bool:
+    """Return whether an event should be shown, and add it to `recent`. Of equal reports, only the first is shown."""
     if event.what in (RunEventKind.INJECTED, RunEventKind.LIFTED, RunEventKind.STARTED):
-        said.clear()
+        recent.clear()
     if event.what not in SHARED:
         return True
     key = (event.what, event.about, event.text)
-    known = key in said
-    said.append(key)
+    known = key in recent
+    recent.append(key)
     return not known
 
 

@@ -109,18 +109,18 @@ class TerminalApprover:
         call = waiting.calls[0]
         order = ToolApproval.FromString(call.payload).arguments
         euros = int(order["cents"]) / 100
-        approved, said = await self._decide(f"May {call.agent} order {order['item']} for {euros:.2f} euros?")
+        approved, reason = await self._decide(f"May {call.agent} order {order['item']} for {euros:.2f} euros?")
         answer = answer_to(
             waiting,
             call,
             approved=approved,
-            reason=said,
+            reason=reason,
             at_us=int(ctx.clock() * 1e6),
             payload_sha256=hashlib.sha256(call.payload).digest(),
         )
         request = AnswerRequest(signed=signed_answer(answer, self._pair), key=self._pair.key)
         reply = await ctx.request(request, AnswerReply, to=desk)
-        return reply.text or said
+        return reply.text or reason
 
     async def _decide(self, text: str) -> tuple[bool, str]:
         wait_s = PATIENCE_S if self.there else ALONE_S

@@ -66,14 +66,14 @@ class Together(UnivariateDetector):
 
     def become(self, state: Sequence[float]) -> None:
         """Replace the learned state with a sequence that the method `state` returned earlier."""
-        left, told, *rest = state
+        left, reported_score, *rest = state
         for part in self._parts:
             length = int(rest[0]) if rest else 0
             part.become(rest[1 : 1 + length])
             rest = rest[1 + length :]
         if rest:
             raise ValueError("extra bytes follow the state of this detector")
-        self._left, self._told = int(left), told
+        self._left, self._told = int(left), reported_score
 
 
 class EachValue:

@@ -49,13 +49,13 @@ def _counts(agent: AgentStatistics) -> tuple[int, int, int, float]:
     Malformed messages and messages above a sender's rate limit do not count, because they are the sender's fault. A
     durable event fails only once, so that the retries of one bad event cannot convict an agent.
     """
-    heard = [counters for counters in agent.behaviors.values() if counters.received]
-    overdue = sum(counters.overdue for counters in heard)
+    active = [counters for counters in agent.behaviors.values() if counters.received]
+    overdue = sum(counters.overdue for counters in active)
     return (
-        overdue + sum(counters.handled + counters.failed + counters.refused - counters.retried for counters in heard),
-        overdue + sum(counters.failed + counters.broken - counters.retried for counters in heard),
-        sum(counters.dropped - counters.limited for counters in heard),
-        sum(counters.busy_s for counters in heard),
+        overdue + sum(counters.handled + counters.failed + counters.refused - counters.retried for counters in active),
+        overdue + sum(counters.failed + counters.broken - counters.retried for counters in active),
+        sum(counters.dropped - counters.limited for counters in active),
+        sum(counters.busy_s for counters in active),
     )
 
 

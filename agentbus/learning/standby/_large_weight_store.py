@@ -91,12 +91,12 @@ class LargeWeightStore:
 
     async def end(self) -> None:
         """Stop prefetching, and withdraw the need for the weights."""
-        said, self._saying = self._saying, None
-        for task in (said, self._fetching):
+        announcing_task, self._saying = self._saying, None
+        for task in (announcing_task, self._fetching):
             if task is not None:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)
-        if said is not None:
+        if announcing_task is not None:
             with suppress(AgentBusError, TimeoutError):
                 async with asyncio.timeout(WITHDRAW_S):
                     await self._bucket.purge(self._key)

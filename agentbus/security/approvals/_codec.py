@@ -145,8 +145,8 @@ def encode_kept(call: Call, answers: Sequence[AnswerRequest], now: float, now_us
     """Encode a call for storage. `now` is the monotonic time, and `now_us` is the same time in microseconds since
     1970."""
     until_us = now_us + int((call.until_s - now) * 1e6)
-    told = encode_call(call, now, whole=True)
-    return KeptCall(node=call.about.node, call=told, asked_us=call.asked_us, until_us=until_us, answers=answers)
+    encoded_call = encode_call(call, now, whole=True)
+    return KeptCall(node=call.about.node, call=encoded_call, asked_us=call.asked_us, until_us=until_us, answers=answers)
 
 
 def decode_kept(value: bytes) -> KeptCall | None:
@@ -159,26 +159,26 @@ def decode_kept(value: bytes) -> KeptCall | None:
 
 def call_of(kept: KeptCall, realm: str, now: float, now_us: int) -> Call:
     """Restore a call from the result of `encode_kept`."""
-    told = kept.call
+    stored_call = kept.call
     about = Subject(
         realm=realm,
         node=kept.node,
-        id=told.id,
-        approval=told.approval,
-        agent=told.agent,
-        behavior=told.behavior,
-        message_id=told.message_id,
-        payload_sha256=sha256(told.payload).digest(),
+        id=stored_call.id,
+        approval=stored_call.approval,
+        agent=stored_call.agent,
+        behavior=stored_call.behavior,
+        message_id=stored_call.message_id,
+        payload_sha256=sha256(stored_call.payload).digest(),
     )
     return Call(
         about=about,
-        sender=told.sender,
-        type=told.type,
-        payload=told.payload,
+        sender=stored_call.sender,
+        type=stored_call.type,
+        payload=stored_call.payload,
         asked_us=kept.asked_us,
         until_s=now + (kept.until_us - now_us) / 1e6,
-        origin=told.origin,
-        causes=tuple(told.causes),
+        origin=stored_call.origin,
+        causes=tuple(stored_call.causes),
     )
 
 

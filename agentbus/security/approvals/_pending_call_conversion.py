@@ -55,12 +55,12 @@ def waiting(docket: PendingApprovals, id: str, ctx: Context) -> WaitingReply:  #
     size = 0
     for call in docket if not id else filter(None, [docket.get(id)]):
         whole = bool(id) or len(call.payload) <= SHOWN_BYTES
-        told = encode_call(call, ctx.now(), whole=whole, agreed=docket.agreed(call.about.id))
-        size += told.ByteSize()
+        encoded_call = encode_call(call, ctx.now(), whole=whole, agreed=docket.agreed(call.about.id))
+        size += encoded_call.ByteSize()
         if size > LIST_BYTES:
             reply.more = len(docket) - len(reply.calls)
             break
-        reply.calls.append(told)
+        reply.calls.append(encoded_call)
     return reply
 
 

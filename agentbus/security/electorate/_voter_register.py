@@ -163,11 +163,11 @@ class Register:
 
     def next_deadline(self) -> float | None:
         """Return the next time at which a member gets its vote or an enrolment expires, or None if there is none."""
-        told = {seat.key for seat in self._last.seats if seat.votes} if self._last else set[bytes]()
+        voting_keys = {seat.key for seat in self._last.seats if seat.votes} if self._last else set[bytes]()
         due = [
             member.votes_from_s
             for key, member in self._members.items()
-            if key not in told and member.votes_from_s is not None
+            if key not in voting_keys and member.votes_from_s is not None
         ]
         due += [member.until_s for member in self._members.values() if member.until_s < inf]
         return min(due, default=None)

@@ -61,10 +61,10 @@ def encode_wish(wish: Wish) -> bytes:
 
 def application_of(body: bytes) -> bytes:
     """Return the part of a wish that proofs refer to, which excludes times, nonce and site. Raises `DecodeError`."""
-    told = EnrolmentWish.FromString(body)
+    wish = EnrolmentWish.FromString(body)
     for name in ("asked_s", "valid_s", "nonce", "site"):
-        told.ClearField(name)
-    return told.SerializeToString(deterministic=True)
+        wish.ClearField(name)
+    return wish.SerializeToString(deterministic=True)
 
 
 def encode_application(wanted: Wanted, realm: str) -> bytes:
@@ -74,11 +74,11 @@ def encode_application(wanted: Wanted, realm: str) -> bytes:
 def decode_application(application: bytes) -> tuple[Wanted, str]:
     """Return the requested enrolment and the realm of an application. Raises `Unauthorized` for invalid bytes."""
     try:
-        told = EnrolmentWish.FromString(application)
-        if len(told.key) != KEY_BYTES or application_of(application) != application:
+        wish = EnrolmentWish.FromString(application)
+        if len(wish.key) != KEY_BYTES or application_of(application) != application:
             raise Unauthorized("not an application. Create one with agentbus identity request")
-        wanted = Wanted(key=told.key, node=told.node, role=told.role, names=tuple(told.names), jobs=tuple(told.jobs))
-        return wanted, told.realm
+        wanted = Wanted(key=wish.key, node=wish.node, role=wish.role, names=tuple(wish.names), jobs=tuple(wish.jobs))
+        return wanted, wish.realm
     except (DecodeError, ConfigurationError) as error:
         raise Unauthorized(f"not an application: {error}") from None
 
@@ -100,12 +100,12 @@ def encode_proofs(proofs: Proofs) -> bytes:
 
 
 def _decode_proofs(proof: bytes) -> Proofs:
-    told = EnrolmentProofs.FromString(proof)
+    message = EnrolmentProofs.FromString(proof)
     return Proofs(
-        join=told.join,
-        vouchers=tuple(Voucher(each.key, each.signature, each.until_s) for each in told.vouchers[:MAX_VOUCHERS]),
-        solution=told.solution,
-        token=(told.token.key, told.token.signature) if told.HasField("token") else None,
+        join=message.join,
+        vouchers=tuple(Voucher(each.key, each.signature, each.until_s) for each in message.vouchers[:MAX_VOUCHERS]),
+        solution=message.solution,
+        token=(message.token.key, message.token.signature) if message.HasField("token") else None,
     )
 
 
@@ -129,16 +129,27 @@ def decode_request(message: EnrolmentRequest) -> Request:
     if len(message.wish) + len(message.proof) > MAX_BYTES:
         raise Unauthorized(f"an enrolment request may have {MAX_BYTES} bytes at most")
     try:
-        told = EnrolmentWish.FromString(message.wish)
-        if len(told.key) != KEY_BYTES or len(told.nonce) != NONCE_BYTES:
+        wire_wish = EnrolmentWish.FromString(message.wish)
+        if len(wire_wish.key) != KEY_BYTES or len(wire_wish.nonce) != NONCE_BYTES:
             raise Unauthorized("not an enrolment request: its key or its nonce has the wrong length")
-        wanted = Wanted(key=told.key, node=told.node, role=told.role, names=tuple(told.names), jobs=tuple(told.jobs))
+        wanted = Wanted(
+            key=wire_wish.key,
+            node=wire_wish.node,
+            role=wire_wish.role,
+            names=tuple(wire_wish.names),
+            jobs=tuple(wire_wish.jobs),
+        )
         application = application_of(message.wish)
         proofs = _decode_proofs(message.proof) if message.admission == NEWCOMER else Proofs()
     except (DecodeError, ConfigurationError) as error:
         raise Unauthorized(f"not an enrolment request: {error}") from None
     wish = Wish(
-        wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce, site=told.site
+        wanted=wanted,
+        realm=wire_wish.realm,
+        asked_s=wire_wish.asked_s,
+        valid_s=wire_wish.valid_s,
+        nonce=wire_wish.nonce,
+        site=wire_wish.site,
     )
     return Request(
         wish=wish,
@@ -160,8 +171,10 @@ def encode_grant(
     It includes the account's JWT, in which the operator lists the keys that may issue. The issuer's signature also
     covers the servers' addresses and their certificate authority. The voter set has its own signature.
     """
-    told = {**realm.as_json(), "account_jwt": account_jwt, "reentry": told_reentry(issued.reentry)}
-    grant = EnrolmentGrant(jwt=issued.jwt, enrolment=issued.enrolment, realm=json.dumps(told), epoch_set=epoch_set)
+    realm_data = {**realm.as_json(), "account_jwt": account_jwt, "reentry": told_reentry(issued.reentry)}
+    grant = EnrolmentGrant(
+        jwt=issued.jwt, enrolment=issued.enrolment, realm=json.dumps(realm_data), epoch_set=epoch_set
+    )
     grant.signature = issuer.sign(_granted(wish, grant))
     return grant
 
@@ -183,18 +196,18 @@ def encode_puzzle(puzzle: Challenge) -> EnrolmentGrant:
 
 def decode_puzzle(message: EnrolmentGrant) -> Challenge | None:
     """Return the puzzle in a reply, or None."""
-    told = message.puzzle
-    return Challenge(told.challenge, told.bits) if message.HasField("puzzle") else None
+    puzzle = message.puzzle
+    return Challenge(puzzle.challenge, puzzle.bits) if message.HasField("puzzle") else None
 
 
 def decode_grant(message: EnrolmentGrant) -> tuple[IssuedCredentials, RealmFile, str]:
     """Return the unverified credentials, realm and account JWT of a grant. Raises `Unauthorized`."""
     try:
-        told = json.loads(message.realm)
-        realm = RealmFile.of_json(told)
+        realm_data = json.loads(message.realm)
+        realm = RealmFile.of_json(realm_data)
         issued = IssuedCredentials(
-            jwt=message.jwt, enrolment=message.enrolment, reentry=reentry_of(told.get("reentry"))
+            jwt=message.jwt, enrolment=message.enrolment, reentry=reentry_of(realm_data.get("reentry"))
         )
     except (ValueError, TypeError, ConfigurationError, RecursionError) as error:
         raise Unauthorized(f"not a valid reply of an enroller: {error}") from None
-    return issued, realm, str(told.get("account_jwt", ""))
+    return issued, realm, str(realm_data.get("account_jwt", ""))

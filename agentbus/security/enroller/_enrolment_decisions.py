@@ -160,14 +160,16 @@ class RenewalPolicy:
 
     def check(self, request: Request, now_s: float) -> Enrolment:
         """Return the current enrolment if it may be renewed. Otherwise raise `Refused` or `Unauthorized`."""
-        # Nothing in `told` is proven yet. It only chooses the time for which the signature is checked below.
-        told = decode_enrolment(request.proof[SIGNATURE_BYTES:])
-        if late := now_s >= told.expires_s:
-            if told.role not in REENTERING:
-                raise Refused(f"the enrolment of {told.role} {told.node!r} has ended. Enroll it again by hand.")
-            if now_s >= told.expires_s + REENTRY_S:
-                raise Refused(f"the enrolment of node {told.node!r} ended too long ago. Enroll it as a new node.")
-        at_s = told.expires_s - 1 if late else now_s
+        # Nothing in `enrolment` is proven yet. It only chooses the time for which the signature is checked below.
+        enrolment = decode_enrolment(request.proof[SIGNATURE_BYTES:])
+        if late := now_s >= enrolment.expires_s:
+            if enrolment.role not in REENTERING:
+                raise Refused(
+                    f"the enrolment of {enrolment.role} {enrolment.node!r} has ended. Enroll it again by hand."
+                )
+            if now_s >= enrolment.expires_s + REENTRY_S:
+                raise Refused(f"the enrolment of node {enrolment.node!r} ended too long ago. Enroll it as a new node.")
+        at_s = enrolment.expires_s - 1 if late else now_s
         held = verified_enrolment(request.proof, self._issuers(), self._realm, at_s)
         wanted = request.wish.wanted
         if (held.node, held.role) != (wanted.node, wanted.role):

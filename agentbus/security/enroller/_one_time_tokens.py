@@ -39,8 +39,8 @@ def make_token(
     wanted = Wanted(key=pair.key, node=node, role=role, names=names, jobs=jobs)
     realm.check(wanted)
     token = Token(node=wanted.node, role=wanted.role, names=wanted.names, jobs=wanted.jobs, until_s=until_s)
-    told = {"token": pair.reveal_seed(), "node": node, "role": role, "agents": list(names), "jobs": list(jobs)}
-    write_secret(path, json.dumps(told) + "\n")
+    data = {"token": pair.reveal_seed(), "node": node, "role": role, "agents": list(names), "jobs": list(jobs)}
+    write_secret(path, json.dumps(data) + "\n")
     realm.add_token(pair.key, token)
     return token
 
@@ -49,15 +49,15 @@ def read_token(path: Path) -> tuple[KeyPair, Token]:
     """Return a token's key pair and the enrolment that it grants. Raises `ConfigurationError`, without the key."""
     text = read_secret(path, "create one with agentbus realm token")
     try:
-        told = json.loads(text)
+        data = json.loads(text)
         token = Token(
-            node=str(told["node"]),
-            role=str(told["role"]),
-            names=tuple(map(str, told["agents"])),
-            jobs=tuple(map(str, told["jobs"])),
+            node=str(data["node"]),
+            role=str(data["role"]),
+            names=tuple(map(str, data["agents"])),
+            jobs=tuple(map(str, data["jobs"])),
             until_s=0.0,
         )
-        return KeyPair.from_seed(str(told["token"])), token
+        return KeyPair.from_seed(str(data["token"])), token
     except (ConfigurationError, ValueError, KeyError, TypeError):
         raise ConfigurationError(f"{path} holds no token. Create one with agentbus realm token") from None
 
@@ -74,7 +74,7 @@ class ApplicationFile:
 def write_application(path: Path, pair: KeyPair, wanted: Wanted, realm: str) -> None:
     """Writes an application, for members to vouch for. Raises `ConfigurationError`."""
     body = encode_application(wanted, realm)
-    told = {
+    data = {
         "application": b64encode(body).decode(),
         "signature": b64encode(pair.sign(APPLYING + body)).decode(),
         "key": pair.public,
@@ -83,15 +83,15 @@ def write_application(path: Path, pair: KeyPair, wanted: Wanted, realm: str) -> 
         "role": wanted.role,
         "agents": list(wanted.names),
     }
-    _write(path, told)
+    _write(path, data)
 
 
 def read_application(path: Path) -> ApplicationFile:
     """Reads an application, and verifies its signature. Raises `ConfigurationError`."""
     wrong = f"{path} holds no application. Create one with agentbus identity request"
     try:
-        told = json.loads(path.read_text("utf-8"))
-        body, signature = (b64decode(told[name], validate=True) for name in ("application", "signature"))
+        data = json.loads(path.read_text("utf-8"))
+        body, signature = (b64decode(data[name], validate=True) for name in ("application", "signature"))
         wanted, realm = decode_application(body)
     except OSError as error:
         raise ConfigurationError(f"can't read {path}: {error.strerror}") from None
@@ -111,9 +111,9 @@ def write_voucher(path: Path, voucher: Voucher) -> None:
 def read_voucher(path: Path) -> Voucher:
     """Reads a voucher; its signature is not verified. Raises `ConfigurationError`."""
     try:
-        told = json.loads(path.read_text("utf-8"))
+        data = json.loads(path.read_text("utf-8"))
         found = Voucher(
-            key_of(str(told["member"]), Kind.USER), b64decode(told["signature"], validate=True), int(told["until_s"])
+            key_of(str(data["member"]), Kind.USER), b64decode(data["signature"], validate=True), int(data["until_s"])
         )
     except OSError as error:
         raise ConfigurationError(f"can't read {path}: {error.strerror}") from None
@@ -124,8 +124,8 @@ def read_voucher(path: Path) -> Voucher:
     return found
 
 
-def _write(path: Path, told: Mapping[str, object]) -> None:
+def _write(path: Path, data: Mapping[str, object]) -> None:
     try:
-        path.write_text(json.dumps(told, indent=1) + "\n", "utf-8")
+        path.write_text(json.dumps(data, indent=1) + "\n", "utf-8")
     except OSError as error:
         raise ConfigurationError(f"can't write {path}: {error.strerror}") from None

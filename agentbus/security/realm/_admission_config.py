@@ -89,9 +89,9 @@ def read_demands(enroller: Path) -> AdmissionConfig:
     if not path.exists():
         return AdmissionConfig()
     try:
-        told = json.loads(read_secret(path, "create one with agentbus realm init"))
+        data = json.loads(read_secret(path, "create one with agentbus realm init"))
         return AdmissionConfig(
-            admit=tuple(map(str, told["admit"])), quota=str(told["quota"]), probation_s=float(told["probation_s"])
+            admit=tuple(map(str, data["admit"])), quota=str(data["quota"]), probation_s=float(data["probation_s"])
         )
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: {error}") from None
@@ -101,5 +101,5 @@ def read_demands(enroller: Path) -> AdmissionConfig:
 
 def write_demands(enroller: Path, demands: AdmissionConfig) -> None:
     """Writes the file. Raises `ConfigurationError`."""
-    told = {"admit": list(demands.admit), "quota": demands.quota, "probation_s": demands.probation_s}
-    write_secret(enroller / DEMANDS, json.dumps(told) + "\n")
+    data = {"admit": list(demands.admit), "quota": demands.quota, "probation_s": demands.probation_s}
+    write_secret(enroller / DEMANDS, json.dumps(data) + "\n")

@@ -35,9 +35,9 @@ BATCH_SIGNATURES = "agentbus_batch_signatures"
 
 def encode(claims: Mapping[str, Any], issuer: KeyPair, now_s: int) -> str:
     """Sign claims as a JWT, and set ``iss``, ``iat`` and ``jti``."""
-    told: dict[str, Any] = {"jti": "", "iat": now_s, "iss": issuer.public, **claims}
-    told["jti"] = b32encode(new_hash("sha512_256", _dumped(told)).digest()).decode().rstrip("=")
-    body = f"{_text(_dumped(_HEADER))}.{_text(_dumped(told))}"
+    payload: dict[str, Any] = {"jti": "", "iat": now_s, "iss": issuer.public, **claims}
+    payload["jti"] = b32encode(new_hash("sha512_256", _dumped(payload)).digest()).decode().rstrip("=")
+    body = f"{_text(_dumped(_HEADER))}.{_text(_dumped(payload))}"
     return f"{body}.{_text(issuer.sign(body.encode()))}"
 
 
@@ -50,17 +50,17 @@ def decode(jwt: str) -> dict[str, Any]:
         header, claims = json.loads(_bytes(head)), json.loads(_bytes(body))
         if not isinstance(claims, dict) or header != _HEADER:
             raise ValueError("neither header nor claims of a NATS JWT")
-        told = cast("dict[str, Any]", claims)
-        issuer = str(told["iss"])
+        payload = cast("dict[str, Any]", claims)
+        issuer = str(payload["iss"])
         key = key_of(issuer, {"O": Kind.OPERATOR, "A": Kind.ACCOUNT}[issuer[:1]])
         sound = verified(key, f"{head}.{body}".encode(), _bytes(signature))
-        if not isinstance(told["iat"], int) or not isinstance(told["nats"], dict):
+        if not isinstance(payload["iat"], int) or not isinstance(payload["nats"], dict):
             raise ValueError("claims without a time")
     except (ValueError, KeyError, TypeError, RecursionError, ConfigurationError):
         raise Unauthorized("not a NATS JWT, or an incomplete one") from None
     if not sound:
         raise Unauthorized(f"the JWT names {issuer} as its issuer, but that key has not signed it")
-    return told
+    return payload
 
 
 def operator_claims(operator: str, name: str, system_account: str) -> dict[str, Any]:
@@ -197,7 +197,7 @@ def former_issuers(claims: Mapping[str, Any]) -> tuple[FormerIssuer, ...]:
 def _template(permissions: Permissions) -> dict[str, Any]:
     deaf = {"deny": list(permissions.deaf)} if permissions.deaf else {}
     mute = {"deny": list(permissions.mute)} if permissions.mute else {}
-    told: dict[str, Any] = {
+    template: dict[str, Any] = {
         "pub": {"allow": list(permissions.publish), **mute} if permissions.publish else {"deny": [">"]},
         "sub": {"allow": list(permissions.subscribe), **deaf} if permissions.subscribe else {"deny": [">"]},
         "subs": permissions.subscriptions,
@@ -205,7 +205,7 @@ def _template(permissions: Permissions) -> dict[str, Any]:
         "payload": -1,
         "allowed_connection_types": ["STANDARD", "WEBSOCKET"],
     }
-    return told
+    return template
 
 
 def _dumped(value: Mapping[str, Any]) -> bytes:

@@ -140,13 +140,13 @@ class RealmFolder:
         jwt = self.account_jwt(now_s)
         # A single server must not forget revocations either when it restarts with an old machine file.
         text = self.accounts(jwt, now_s, full=state.servers > 1 or bool(machines))
-        told = json.dumps(state.as_json(), indent=1) + "\n"
+        state_json = json.dumps(state.as_json(), indent=1) + "\n"
         write_secret(self._servers.path / server_files.ACCOUNTS, text)
         for site in state.sites:  # A copy of the site's folder that is made later starts with these revocations.
             if (self.folder / "sites" / site).is_dir():
                 write_secret(self.folder / "sites" / site / server_files.ACCOUNTS, text)
         for folder in (self.enroller, self.folder):
-            write_secret(folder / REALM, told)
+            write_secret(folder / REALM, state_json)
             if machines:
                 write_secret(
                     folder / MACHINES, json.dumps({"machines": machines, "machine_roles": state.machine_roles})

@@ -182,8 +182,8 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     inbox = f"{realm}.in.{NODE}.>"
     enrol = f"{realm}.any.{ENROL_TYPE}"
     present = ("$SRV.>", f"{realm}.why")
-    heard = (f"{realm}.ev.>",)
-    asked = (f"{realm}.to.*.*", f"{realm}.any.*", f"{realm}.all.*", f"{realm}.call.*", f"{realm}.closed.*")
+    event_subjects = (f"{realm}.ev.>",)
+    request_subjects = (f"{realm}.to.*.*", f"{realm}.any.*", f"{realm}.all.*", f"{realm}.call.*", f"{realm}.closed.*")
     answers = (f"{realm}.in.*.*", f"{realm}.in.*.*.*")
     dead, seen, epochs, content = (f"agentbus_{realm}_{kind}" for kind in ("dead", "seen", "epochs", "content"))
     history, own_history = f"agentbus_{realm}_history", f"{realm}.history.{NODE}.>"
@@ -196,8 +196,8 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     return {
         "agent": Permissions(
             publish=(
-                *heard,
-                *asked,
+                *event_subjects,
+                *request_subjects,
                 *answers,
                 f"{realm}.why",
                 *stored,
@@ -208,7 +208,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             subscribe=(
                 inbox,
                 *present,
-                *heard,
+                *event_subjects,
                 f"{realm}.to.{AGENT}.*",
                 f"{realm}.any.*",
                 f"{realm}.all.*",
@@ -223,11 +223,13 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             subscribe=(inbox,),
             subscriptions=64,
         ),
-        "observer": Permissions(publish=(enrol, own_history, *present, *answers), subscribe=(inbox, *present, *heard)),
+        "observer": Permissions(
+            publish=(enrol, own_history, *present, *answers), subscribe=(inbox, *present, *event_subjects)
+        ),
         "joiner": Permissions(publish=(enrol,), subscribe=(inbox, *present), subscriptions=64),
         "enroller": Permissions(
             publish=(
-                *heard,
+                *event_subjects,
                 *answers,
                 enrol,
                 f"{realm}.epochs.set",
@@ -241,8 +243,8 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
         ),
         "operator": Permissions(
             publish=(
-                *heard,
-                *asked,
+                *event_subjects,
+                *request_subjects,
                 *answers,
                 *present,
                 f"{realm}.log.>",
@@ -255,7 +257,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *_streams([register], _READ[1:]),
                 *_ADMINISTER,
             ),
-            subscribe=(inbox, *present, *heard, *asked, f"{realm}.log.>", f"{realm}.dead.>"),
+            subscribe=(inbox, *present, *event_subjects, *request_subjects, f"{realm}.log.>", f"{realm}.dead.>"),
         ),
     }
 

@@ -77,8 +77,8 @@ def open_books(enroller: Path) -> Generator[RegistryFile]:
         before, members = registry_as_json(books), books.members
         yield books
         books.former = _former(books, members, time.time())
-        if (told := registry_as_json(books)) != before:
-            write_secret(enroller / BOOKS, json.dumps(told) + "\n")
+        if (after := registry_as_json(books)) != before:
+            write_secret(enroller / BOOKS, json.dumps(after) + "\n")
 
 
 def _former(books: RegistryFile, before: tuple[Member, ...], now_s: float) -> tuple[Member, ...]:
@@ -139,16 +139,16 @@ def _told_member(member: Member) -> dict[str, Any]:
     }
 
 
-def _read_member(told: Mapping[str, Any]) -> Member:
+def _read_member(data: Mapping[str, Any]) -> Member:
     return Member(
-        key=_bytes(told["key"]),
-        node=str(told["node"]),
-        role=str(told["role"]),
-        issued_s=float(told["issued_s"]),
-        until_s=float(told["until_s"]),
-        sponsor=_bytes(told["sponsor"]),
-        votes_from_s=None if told["votes_from_s"] is None else float(told["votes_from_s"]),
-        by_hand_s=float(told.get("by_hand_s", 0.0)),
+        key=_bytes(data["key"]),
+        node=str(data["node"]),
+        role=str(data["role"]),
+        issued_s=float(data["issued_s"]),
+        until_s=float(data["until_s"]),
+        sponsor=_bytes(data["sponsor"]),
+        votes_from_s=None if data["votes_from_s"] is None else float(data["votes_from_s"]),
+        by_hand_s=float(data.get("by_hand_s", 0.0)),
     )
 
 

@@ -62,9 +62,9 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
             await _reconnect_uplinks(transport, realm.public.account, timeout_s)
     taken: list[str] = []
     for answer in answers:
-        told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
-        if told.get("code") != 200:
-            raise Unauthorized(f"a server rejected the account: {told.get('description', 'no reason given')}")
+        result: dict[str, Any] = answer.get("error") or answer.get("data") or {}
+        if result.get("code") != 200:
+            raise Unauthorized(f"a server rejected the account: {result.get('description', 'no reason given')}")
         taken.append(_name(answer))
     return sorted({name for name in taken if taken.count(name) == len(accounts)})
 
@@ -111,10 +111,10 @@ async def ask_servers(
     return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
 
 
-def untold(realm: RealmFolder, told: Sequence[str]) -> list[str]:
+def untold(realm: RealmFolder, updated_servers: Sequence[str]) -> list[str]:
     """The names of the realm's servers that did not answer."""
     names = [f"{realm.public.realm}-{number + 1}" for number in range(realm.state.servers)]
-    return [name for name in names if name not in told]
+    return [name for name in names if name not in updated_servers]
 
 
 async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[str]:

@@ -37,9 +37,9 @@ class SiteRecord:
     buckets: tuple[str, ...] = ()
 
     @classmethod
-    def of_json(cls, told: Mapping[str, Any]) -> Self:
+    def of_json(cls, data: Mapping[str, Any]) -> Self:
         """Convert JSON data. Raises `KeyError` or `TypeError`."""
-        return replace(cls(**told), hosts=tuple(told["hosts"]), buckets=tuple(told["buckets"]))
+        return replace(cls(**data), hosts=tuple(data["hosts"]), buckets=tuple(data["buckets"]))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

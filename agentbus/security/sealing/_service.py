@@ -126,8 +126,8 @@ class GroupKeeper(Agent):
                     keys.append(handed(effect.epoch, self._pair, member, context))
                     if not len(keys) % AT_ONCE:
                         await asyncio.sleep(0)  # Let other tasks run.
-                told = announced(effect.epoch, self._pair, keys, nonce)
-                await (self._ctx or ctx).publish(told, topic=self.group)
+                announcement = announced(effect.epoch, self._pair, keys, nonce)
+                await (self._ctx or ctx).publish(announcement, topic=self.group)
                 if not nonce:
                     self._told_s = ctx.now()
 

@@ -159,7 +159,7 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
 
     turns.__name__ = f"{TURNS_OF}{spec.name}"
     turns.__qualname__ = f"{function.__qualname__}, durable"
-    told = OnSpec(
+    event_spec = OnSpec(
         name=turns.__name__,
         type=TurnAsked,
         concurrency=spec.concurrency,
@@ -171,7 +171,7 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
         ack_wait_s=SILENT_S,
         backoff=BACKOFF,
     )
-    add(turns, told)
+    add(turns, event_spec)
     return turns
 
 

@@ -93,8 +93,8 @@ def _checked(path: Path, remedy: str) -> Path:
         raise ServerFailed(f"{path} can't be run ({why}): {remedy}") from error
     version = _VERSION.match(answer.stdout.strip())
     if version is None:
-        said = (answer.stdout + answer.stderr).strip()[:200]
-        raise ServerFailed(f"{path} is not a nats-server (it answers --version with {said!r}): {remedy}")
+        output = (answer.stdout + answer.stderr).strip()[:200]
+        raise ServerFailed(f"{path} is not a nats-server (it answers --version with {output!r}): {remedy}")
     if (int(version[1]), int(version[2])) < FLOOR:
         wanted = ".".join(map(str, FLOOR))
         raise ServerFailed(f"{path} is version {version[1]}.{version[2]}{version[3]}, but {wanted} is needed: {remedy}")
@@ -245,8 +245,8 @@ def failure_stamp(folder: Path) -> tuple[int, int] | None:
 
 def failure_text(folder: Path) -> str:
     """Return the error of a guardian that gave up, with the end of the server's log."""
-    said = (folder / FAILURE).read_text("utf-8", "replace")
-    return f"the embedded server in {folder} is not available: {said}"
+    failure = (folder / FAILURE).read_text("utf-8", "replace")
+    return f"the embedded server in {folder} is not available: {failure}"
 
 
 def late_text(folder: Path, address: ServerAddress | None, timeout_s: float) -> str:

@@ -164,7 +164,7 @@ class Guardian:
             self._stop()
 
     def _listen_to_signals(self) -> None:
-        def heard(number: int, _frame: object) -> None:
+        def on_signal(number: int, _frame: object) -> None:
             self._stopping = self._stopping or number != signal.SIGCHLD  # SIGCHLD only wakes the loop
 
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -173,7 +173,7 @@ class Guardian:
         signal.set_wakeup_fd(self._wake_write, warn_on_full_buffer=False)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
         for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, heard)
+            signal.signal(number, on_signal)
 
     def _wait(self, seconds: float) -> None:
         watched = [self._wake_read, *([0] if self._plan["foreground"] else [])]
@@ -273,15 +273,15 @@ class Guardian:
         """Whether the server on the port reports the name that this guardian gave it."""
         try:
             with socket.create_connection((reachable(self._plan["host"]), self._port), timeout=0.5) as link:
-                said = b""
-                while not said.endswith(b"\n") and len(said) < 65_536:
+                greeting = b""
+                while not greeting.endswith(b"\n") and len(greeting) < 65_536:
                     more = link.recv(4096)
                     if not more:
                         return False
-                    said += more
+                    greeting += more
         except OSError:
             return False
-        return said.startswith(b"INFO ") and f'"{self._name}"'.encode() in said
+        return greeting.startswith(b"INFO ") and f'"{self._name}"'.encode() in greeting
 
     def _publish(self) -> None:
         address: dict[str, str | int] = {"host": reachable(self._plan["host"]), "port": self._port}

@@ -308,8 +308,8 @@ class MessageRouter:
             self._record_live(message, route)
         self._spread(message, route)
         if reply and not route.heard:
-            heard = self.routes.find(reply)
-            own = next((i for i in heard.everyone if i.link is link), None)
+            reply_route = self.routes.find(reply)
+            own = next((i for i in reply_route.everyone if i.link is link), None)
             if own is not None:
                 self._hand(BROKER, (link, reply, b"", "", NO_RESPONDERS), own)
 
@@ -353,10 +353,10 @@ class MessageRouter:
         self.network.tell("store", link.name, stream.spec.name, subject, body, str(stored.sequence))
         self._jobs_due = True
         if reply:
-            told: dict[str, object] = {"stream": stored.stream, "seq": stored.sequence}
+            ack: dict[str, object] = {"stream": stored.stream, "seq": stored.sequence}
             if stored.duplicate:
-                told["duplicate"] = True
-            self._spread((link, reply, json.dumps(told).encode(), "", None), self.routes.find(reply))
+                ack["duplicate"] = True
+            self._spread((link, reply, json.dumps(ack).encode(), "", None), self.routes.find(reply))
 
     def _settle(self, delivery: UnsettledDelivery, settlement: SettlementKind, delay_s: float) -> None:
         name, entry = delivery.pull.link.name, delivery.entry
@@ -379,16 +379,16 @@ class MessageRouter:
                 "job", BROKER, link, entry.subject, entry.body, entry.size + MESSAGE_BYTES, arrived
             )
             self.network.carry(parcel, now, live=False)
-        told = None
-        for told in self._storage.told(now, self._can_pull):
+        follower_message = None
+        for follower_message in self._storage.told(now, self._can_pull):
             if self.network.calm:
-                self._receive_told(told)
+                self._receive_told(follower_message)
                 continue
-            message, link = told.message, told.following.link
-            size, arrived = len(message.body) + MESSAGE_BYTES, partial(self._receive_late, told)
+            message, link = follower_message.message, follower_message.following.link
+            size, arrived = len(message.body) + MESSAGE_BYTES, partial(self._receive_late, follower_message)
             parcel = InFlightMessage("follow", BROKER, link, message.subject, message.body, size, arrived)
             self.network.carry(parcel, now, live=False)
-        if told is not None and self._storage.behind():
+        if follower_message is not None and self._storage.behind():
             self.jobs_changed()  # continue in the next loop iteration, so that other work can run
 
     def _can_pull(self, link: MemoryConnection) -> bool:
@@ -402,17 +402,17 @@ class MessageRouter:
             except Exception as error:
                 _receiver_failed(pull.link, delivery.entry.subject, error)
 
-    def _receive_told(self, told: FollowerMessage) -> None:
-        following = told.following
-        if following.arrived(told):
+    def _receive_told(self, follower_message: FollowerMessage) -> None:
+        following = follower_message.following
+        if following.arrived(follower_message):
             try:
-                following.receiver(told.message)
+                following.receiver(follower_message.message)
             except Exception as error:
-                _receiver_failed(following.link, told.message.subject, error)
+                _receiver_failed(following.link, follower_message.message.subject, error)
 
-    def _receive_late(self, told: FollowerMessage) -> None:
-        self._receive_told(told)
-        if told.following.behind:  # its window was full, and has room again
+    def _receive_late(self, follower_message: FollowerMessage) -> None:
+        self._receive_told(follower_message)
+        if follower_message.following.behind:  # its window was full, and has room again
             self.jobs_changed()
 
     # A single timer serves the next arrival or the next redelivery.

@@ -159,11 +159,11 @@ class BatchPublisher:
         burst = self._under_way.get(name)
         if burst is None or body.startswith(_FLOW):
             return
-        told = _STORED.fullmatch(body)
-        if told is None:
+        ack_match = _STORED.fullmatch(body)
+        if ack_match is None:
             self._fail(name)
             return
-        more, place, count = len(burst.writes) - 1, int(told[2]), int(told[3] or 0)
+        more, place, count = len(burst.writes) - 1, int(ack_match[2]), int(ack_match[3] or 0)
         if not count:
             burst.first = place
             if more:
@@ -173,7 +173,7 @@ class BatchPublisher:
         elif place - burst.first != more:
             self._fail(name, stored=True)
         else:
-            self._end(name, told[1].decode())
+            self._end(name, ack_match[1].decode())
             self._failures = 0
 
     def _fail(self, name: str, *, stored: bool = False) -> None:

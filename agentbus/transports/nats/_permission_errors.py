@@ -74,7 +74,7 @@ class PermissionErrorTracker:
             return
         if subject not in self.denied:
             self.denied.append(subject)
-        told = (
+        error_text = (
             f"this identity may not send to {subject!r}: its role does not allow it. If an older version created the "
             "realm, "
             "update its permissions with agentbus realm push."
@@ -83,7 +83,7 @@ class PermissionErrorTracker:
             {
                 "Status": "401",
                 ERROR: Unauthorized.__name__,
-                "Nats-Service-Error": told,
+                "Nats-Service-Error": error_text,
                 "Nats-Service-Error-Code": str(Unauthorized.code),
             }
         )

@@ -80,9 +80,9 @@ class StreamPublisher:
                 first = await self._stream.inbox.ask_ready(subject, body, block, min(deadline, now + FIRST_TRY_S))
             except NotConnected:
                 first = None
-            told = None if first is None else _STORED.fullmatch(first.body)
-            if told is not None:
-                return Stored(stream=told[1].decode(), sequence=int(told[2]))
+            ack_match = None if first is None else _STORED.fullmatch(first.body)
+            if ack_match is not None:
+                return Stored(stream=ack_match[1].decode(), sequence=int(ack_match[2]))
         return await self.store(subject, body, {MESSAGE_ID: message_id}, timeout_s, deadline, first)
 
     async def store_marked(

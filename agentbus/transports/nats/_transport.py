@@ -417,9 +417,9 @@ class NatsTransport(DomainAccess):
         except TimeoutError:
             raise NotConnected(f"{link.where} did not answer within {timeout_s:g} s: is it overloaded?") from None
         if self._links.overfull:
-            said, self._links.overfull = self._links.overfull, ""
+            server_error, self._links.overfull = self._links.overfull, ""
             remedy = "host fewer agents here, or raise max_subscriptions of its account"
-            raise Unauthorized(f"{link.where} accepts no more subscriptions ({said}): {remedy}")
+            raise Unauthorized(f"{link.where} accepts no more subscriptions ({server_error}): {remedy}")
         if self._restricted:
             self._denials.check()
 

@@ -136,19 +136,21 @@ class LoggedChain:
 
     def rows(self, known: KnownTypes, limit: int) -> Iterator[tuple[str, str, str, str]]:
         """Yield table rows for at most `limit` messages, preferring those nearest to the requested message."""
-        for here, lasts, hidden in self._tree.branches(limit):
+        for message_id, lasts, hidden in self._tree.branches(limit):
             lead = "".join("   " if last else "│  " for last in lasts[:-1])
             lead += ("└─ " if lasts[-1] else "├─ ") if lasts else ""
-            mark = WANTED if here == self._tree.wanted else ""
+            mark = WANTED if message_id == self._tree.wanted else ""
             if hidden:
                 yield "", "", "", f"{lead}{hidden:,} more, and what they have caused"
-            elif found := self._records.get(here):
+            elif found := self._records.get(message_id):
                 index, record = found[0]
-                said = sentence([each for _, each in found], known)
-                yield f"{index}", time_of(record), links(record)[0], f"{lead}{said}{mark}"
+                description = sentence([each for _, each in found], known)
+                yield f"{index}", time_of(record), links(record)[0], f"{lead}{description}{mark}"
             else:
-                said = "offers a job" if key_of(here) in self._jobs else "has sent a message that is not in this log"
-                yield "", "", here, f"{lead}{sender_of(here) or 'somebody'} {said}{mark}"
+                description = (
+                    "offers a job" if key_of(message_id) in self._jobs else "has sent a message that is not in this log"
+                )
+                yield "", "", message_id, f"{lead}{sender_of(message_id) or 'somebody'} {description}{mark}"
 
 
 def show_chain(arguments: Namespace) -> int:
@@ -165,7 +167,7 @@ def show_chain(arguments: Namespace) -> int:
         return shown.ended()
     chain = LoggedChain(found, first, arguments.about)
     guides = {} if can_write("├└│─") else GUIDES
-    rows = [(*facts, said.translate(guides)) for *facts, said in chain.rows(known, arguments.count)]
+    rows = [(*facts, description.translate(guides)) for *facts, description in chain.rows(known, arguments.count)]
     output.table(COLUMNS, rows, NUMBERS)
     if chain.size > arguments.count:
         output.note(f"{chain.size:,} messages: the {arguments.count:,} nearest are shown. Show more with -n, or --json")

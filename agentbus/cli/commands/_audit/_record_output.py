@@ -68,18 +68,18 @@ def words(record: Record, known: KnownTypes) -> str:
     if not record.payload:
         kept = f"sha256:{record.digest.hex()[:16]}" if record.digest else "not kept"
         return ", ".join((*((f"({record.size} bytes, {kept})",) if record.size else ()), *ended))
-    said = content(record, known)
+    decoded = content(record, known)
     if record.type == DECISION and (facts := _facts(record)):
-        told = [f"{name} {fact}" for name, fact in facts.items() if name != "message" and fact is not None]
-        return ", ".join((str(cast("dict[str, Any]", said)["what"]), *told))
-    if record.type.startswith(_OWN) and isinstance(said, dict):
-        parts = cast("dict[str, Any]", said)
+        fact_texts = [f"{name} {fact}" for name, fact in facts.items() if name != "message" and fact is not None]
+        return ", ".join((str(cast("dict[str, Any]", decoded)["what"]), *fact_texts))
+    if record.type.startswith(_OWN) and isinstance(decoded, dict):
+        parts = cast("dict[str, Any]", decoded)
         text = (_quoted(parts.pop("text")),) if "text" in parts else ()
         return ", ".join((*text, *(f"{name} {_quoted(value)}" for name, value in parts.items()), *ended))
-    if said is None:
+    if decoded is None:
         fields = fields_of(record.payload)
-        said = record.payload.hex() if fields is None else {f"{number}": value for number, _, value in fields}
-    return ", ".join((said if isinstance(said, str) else _quoted(said), *ended))
+        decoded = record.payload.hex() if fields is None else {f"{number}": value for number, _, value in fields}
+    return ", ".join((decoded if isinstance(decoded, str) else _quoted(decoded), *ended))
 
 
 def row(index: int, record: Record, known: KnownTypes, longest: int) -> list[str]:
@@ -142,14 +142,14 @@ def sentence(records: Sequence[Record], known: KnownTypes) -> str:
     """Summarize the records of one message: its sender, recipient, content and outcome."""
     record = max(records, key=lambda each: (bool(each.payload), each.size))
     who, to, kind = sender(record), _to(record), _short(record.type)
-    said = words(record, known)
+    description = words(record, known)
     if record.type == DECISION:
-        return f"{who} {said}"
+        return f"{who} {description}"
     ended = [each.outcome for each in records if each is not record and each.outcome]
-    said = ", ".join(filter(None, (said, *ended)))
+    description = ", ".join(filter(None, (description, *ended)))
     if record.type in _TALK:
-        return f"{who} {_TALK[record.type]} {to}: {said}"
-    return f"{who}{' to ' if to else ''}{to}: {kind} {said}".rstrip()
+        return f"{who} {_TALK[record.type]} {to}: {description}"
+    return f"{who}{' to ' if to else ''}{to}: {kind} {description}".rstrip()
 
 
 def _short(type_name: str) -> str:
@@ -167,8 +167,10 @@ def _to(record: Record) -> str:
 
 def _facts(record: Record) -> Mapping[str, Any]:
     """Return the facts behind a decision, or an empty mapping if the payload is not a decision."""
-    said = as_text(record.payload)
-    facts: object = cast("dict[str, Any]", said).get("facts") if isinstance(said, dict) and "what" in said else None
+    decoded = as_text(record.payload)
+    facts: object = (
+        cast("dict[str, Any]", decoded).get("facts") if isinstance(decoded, dict) and "what" in decoded else None
+    )
     return cast("dict[str, Any]", facts) if isinstance(facts, dict) else {}
 
 

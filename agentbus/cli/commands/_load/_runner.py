@@ -181,13 +181,13 @@ class LoadCommand:
         output.styled(shown.get().rstrip("\n"))
 
     def _document(
-        self, found: LoadResult | None, finding: MaxRateResult | None, true: list[Condition]
+        self, found: LoadResult | None, finding: MaxRateResult | None, failed_conditions: list[Condition]
     ) -> dict[str, object]:
-        told: dict[str, object] = found.document() if found is not None else {}
-        told["failed"] = [each.text for each in true]
+        document: dict[str, object] = found.document() if found is not None else {}
+        document["failed"] = [each.text for each in failed_conditions]
         if finding is not None:
             broke = finding.broke
-            told["found"] = {
+            document["found"] = {
                 "limit": finding.limit.text,
                 "rate": round(finding.rate, 3),
                 "obstacle": finding.obstacle,
@@ -195,7 +195,7 @@ class LoadCommand:
                 "limited_by": broke.limit.who if broke is not None else None,
                 "text": broke.limit.text if broke is not None else "",
             }
-        return json.loads(json.dumps(told))
+        return json.loads(json.dumps(document))
 
     def _write(self, page: str) -> None:
         file = Path(self._arguments.plot)

@@ -46,15 +46,15 @@ class EventSubscriber(NamedTuple):
 
 def read_subscribers(services: Iterable[Service]) -> list[EventSubscriber]:
     """Return the event subscriptions of the services."""
-    ears: list[EventSubscriber] = []
+    subscribers: list[EventSubscriber] = []
     for service in services:
-        for name, told in service.behaviors.items():
-            if found := _HEARS.fullmatch(told):
+        for name, description in service.behaviors.items():
+            if found := _HEARS.fullmatch(description):
                 kind, topic, queue, durable = found.groups()
                 topic = "" if topic == "none" else topic
                 pool = (durable or queue or "").replace("{agent}", service.name)
-                ears.append(EventSubscriber(service.name, name, service.node, kind, topic, pool, bool(durable)))
-    return ears
+                subscribers.append(EventSubscriber(service.name, name, service.node, kind, topic, pool, bool(durable)))
+    return subscribers
 
 
 def heard_types(ears: Sequence[EventSubscriber], kind: str) -> str:
@@ -96,13 +96,15 @@ class SubscriberCensus(Census):
     def add(self, body: bytes) -> None:
         super().add(body)
         with suppress(ValueError, KeyError, TypeError, AttributeError):  # Ignore other frameworks and releases.
-            told: Any = json.loads(body)
-            node = told["metadata"]["node"]
-            behaviors: dict[str, Any] = told["data"]["behaviors"] if told["metadata"]["realm"] == self._realm else {}
+            statistics: Any = json.loads(body)
+            node = statistics["metadata"]["node"]
+            behaviors: dict[str, Any] = (
+                statistics["data"]["behaviors"] if statistics["metadata"]["realm"] == self._realm else {}
+            )
             for name, counts in behaviors.items():
-                ear = self._ears.get((told["name"], name))
-                if ear is not None and (self._topic is None or ear.hears(self._topic, node)):
-                    self.heard.append(self._read(ear, node, counts))
+                subscriber = self._ears.get((statistics["name"], name))
+                if subscriber is not None and (self._topic is None or subscriber.hears(self._topic, node)):
+                    self.heard.append(self._read(subscriber, node, counts))
                     self._awaited.discard(self.heard[-1].node)
 
     def _read(self, ear: EventSubscriber, node: str, counts: dict[str, Any]) -> SubscriberCounts:

@@ -150,31 +150,35 @@ class TargetResolver:
             if (ear.type == full_name if full_name else ear.behavior == self._kind) and wanted in (None, ear.durable)
         ]
 
-    async def _events(self, ears: Sequence[EventSubscriber], there: Sequence[EventSubscriber]) -> Make:
-        if not ears:
+    async def _events(self, subscribers: Sequence[EventSubscriber], all_subscribers: Sequence[EventSubscriber]) -> Make:
+        if not subscribers:
             who = f"agent {self._agent!r} subscribes to" if self._agent else "the agents subscribe to"
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
-            raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(there, self._kind)}")
+            raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(all_subscribers, self._kind)}")
         topic = self._arguments.topic
-        ear = next((each for each in ears if topic is None or each.hears(topic, each.node)), None)
-        if ear is None:
-            heard = ", ".join(sorted({each.topic_on(each.node) or "none" for each in ears}))
-            raise UsageError(f"--topic {topic!r} has no subscriber. The topics of {ears[0].type} are {heard}")
-        if self._known.get(ear.type) is None:
-            await self._learn(ear)
-        if self._known.get(ear.type) is None:
-            raise AgentNotFound(f"type {ear.type} is not known here. Give --import, --descriptors or --proto")
-        messages = self._messages(ear.type)
-        by_name = topic is None and not ear.durable and bool(self._agent)
+        subscriber = next((each for each in subscribers if topic is None or each.hears(topic, each.node)), None)
+        if subscriber is None:
+            topics = ", ".join(sorted({each.topic_on(each.node) or "none" for each in subscribers}))
+            raise UsageError(f"--topic {topic!r} has no subscriber. The topics of {subscribers[0].type} are {topics}")
+        if self._known.get(subscriber.type) is None:
+            await self._learn(subscriber)
+        if self._known.get(subscriber.type) is None:
+            raise AgentNotFound(f"type {subscriber.type} is not known here. Give --import, --descriptors or --proto")
+        messages = self._messages(subscriber.type)
+        by_name = topic is None and not subscriber.durable and bool(self._agent)
         if topic is None:
-            if not by_name and {"*", ">"} & set((ear.topic or "").split(".")):
-                raise UsageError(f"{ear.agent!r} subscribes to the topics {ear.topic}. Choose one with --topic")
-            topic = ear.topic_on(ear.node)
-        look = self._look([each for each in ears if each.durable == ear.durable], None if by_name else topic)
+            if not by_name and {"*", ">"} & set((subscriber.topic or "").split(".")):
+                raise UsageError(
+                    f"{subscriber.agent!r} subscribes to the topics {subscriber.topic}. Choose one with --topic"
+                )
+            topic = subscriber.topic_on(subscriber.node)
+        look = self._look(
+            [each for each in subscribers if each.durable == subscriber.durable], None if by_name else topic
+        )
         given = (self._node, messages, topic, look, self._arguments.timeout)
         return (
             partial(DurableEvents, *given)
-            if ear.durable
+            if subscriber.durable
             else partial(LiveEvents, *given, self._agent if by_name else "")
         )
 

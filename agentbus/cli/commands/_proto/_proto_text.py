@@ -130,9 +130,9 @@ def _type(field: FieldDescriptorProto) -> str:
 def _service(service: ServiceDescriptorProto) -> Iterator[str]:
     yield f"service {service.name} {{"
     for method in service.method:
-        asked = f"{'stream ' * method.client_streaming}{method.input_type}"
-        told = f"{'stream ' * method.server_streaming}{method.output_type}"
-        yield f"{_INDENT}rpc {method.name}({asked}) returns ({told});"
+        input_type = f"{'stream ' * method.client_streaming}{method.input_type}"
+        output_type = f"{'stream ' * method.server_streaming}{method.output_type}"
+        yield f"{_INDENT}rpc {method.name}({input_type}) returns ({output_type});"
     yield "}"
 
 
@@ -152,19 +152,19 @@ def _options(options: Message) -> Iterator[str]:
 
 def _reserved(ranges: Iterable[Message], names: Iterable[str], last: int, beyond: int) -> Iterator[str]:
     """Yield the ``reserved`` lines. `beyond` is 1 for messages, whose range ends are exclusive, and 0 for enums."""
-    told: list[str] = []
+    range_texts: list[str] = []
     for one in ranges:
         start, end = getattr(one, "start"), getattr(one, "end") - beyond  # noqa: B009
-        told.append(f"{start}" if start == end else f"{start} to {'max' if end >= last else end}")
-    if told:
-        yield f"reserved {', '.join(told)};"
+        range_texts.append(f"{start}" if start == end else f"{start} to {'max' if end >= last else end}")
+    if range_texts:
+        yield f"reserved {', '.join(range_texts)};"
     if quoted := [_quoted(name) for name in names]:
         yield f"reserved {', '.join(quoted)};"
 
 
 def _bracketed(options: Iterable[str]) -> str:
-    told = ", ".join(options)
-    return f" [{told}]" if told else ""
+    joined = ", ".join(options)
+    return f" [{joined}]" if joined else ""
 
 
 def _indented(lines: Iterable[str]) -> Iterator[str]:

@@ -120,7 +120,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.security.realm._server_push_and_drift import delete_data
 
     now_s = int(time())
-    there = not arguments.no_push and take_over(realm, now_s)
+    reachable = not arguments.no_push and take_over(realm, now_s)
     before = realm.state.layout
     left = without(before, buckets=arguments.remove_bucket, jobs=arguments.remove_job, escrows=arguments.remove_escrow)
     layout = beside(
@@ -133,20 +133,20 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     gone = sorted({*before.streams} - {*left.streams})
     # Delete first, while the permission exists. After a failure, the command can be repeated.
     if arguments.delete_data:
-        asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if there else 1.0))
+        asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if reachable else 1.0))
     jwt = realm.change(layout, now_s, batch_signatures=arguments.batch_signatures)
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "buckets": [f"{name}={','.join(keys)}" for name, keys in layout.buckets.items()],
         "jobs": list(layout.jobs),
         "escrows": list(layout.escrows),
         "rooms": [f"{name}={room}" for name, room in layout.rooms.items()],
         "deleted" if arguments.delete_data else "kept": gone,
-        "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=there),
+        "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=reachable),
     }
     if arguments.batch_signatures is None:
-        tell(arguments, told)
+        tell(arguments, fields)
         return
-    tell(arguments, {**told, "signatures": "shared" if arguments.batch_signatures else "one for each event"})
+    tell(arguments, {**fields, "signatures": "shared" if arguments.batch_signatures else "one for each event"})
     note(
         "Each node adopts the setting when its identity is next renewed or enrolled. If the enroller runs from a copy "
         "of enroller/, copy that folder again."

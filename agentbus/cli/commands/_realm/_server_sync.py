@@ -50,7 +50,7 @@ def pushed(
     configure_logs("error")
     command = shell_command("agentbus", "realm", "push", realm.folder)
     try:
-        told = asyncio.run(push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=not saved))
+        updated_servers = asyncio.run(push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=not saved))
     except NotConnected as error:
         if not saved:
             raise
@@ -63,11 +63,11 @@ def pushed(
                 f"another folder, run: {command}"
             )
         return []
-    if missed := untold(realm, told):
+    if missed := untold(realm, updated_servers):
         note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
     if share:
         shared(realm, "The enrollers have not received the change", timeout_s=5.0)
-    return told
+    return updated_servers
 
 
 def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S) -> bool:

@@ -91,8 +91,8 @@ async def add(arguments: Namespace) -> None:
         hub.write_site(name, options)
     else:
         await hub.share()
-    told = {"site": name, "port": options["port"], "alone_s": options["alone_s"]}
-    tell(arguments, {**told, "configuration": str(home / "server.conf")})
+    fields = {"site": name, "port": options["port"], "alone_s": options["alone_s"]}
+    tell(arguments, {**fields, "configuration": str(home / "server.conf")})
 
 
 async def remove(arguments: Namespace) -> None:
