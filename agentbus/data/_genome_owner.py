@@ -76,7 +76,9 @@ class GenomeOwner(Agent):
         for warning in cohort.warnings:
             ctx.log.warning(warning)
         if empty := [name for name in cohort.without_lines if name in cohort.chromosomes]:
-            ctx.log.warning(
+            # Many complete cohorts have only the autosomes.
+            log = ctx.log.info if set(empty) <= {"X", "Y", "MT"} else ctx.log.warning
+            log(
                 f"no file has records for the chromosomes {', '.join(empty)}, so every query for them is answered "
                 "with no. Check whether a file is missing"
             )
