@@ -19,44 +19,55 @@ if TYPE_CHECKING:
     from argparse import ArgumentParser, Namespace
     from collections.abc import Callable, Sequence
 
-COMMANDS = {
-    "new": "create a starter project with an agent and its tests",
-    "demo": "run a demo: anomaly detection, self-healing, learning or a team",
-    "run": "run agents until SIGTERM or Ctrl-C",
-    "server": "run a nats-server in the foreground",
-    "cluster": "show servers, replicas and lag; add replicas or enlarge a stream",
-    "backup": "save the stored data of a running realm in a file",
-    "restore": "restore a backup on new, empty servers",
-    "realm": "create and manage a secure realm, where every node has an identity",
-    "identity": "create, enroll, rotate and revoke the identities of nodes",
-    "site": "set up a central hub server, and sites that keep working offline",
-    "ps": "list the running agents with their message rates and failures",
-    "dashboard": "serve a web page with problems, nodes, conversations and history",
-    "members": "list the nodes and show which of them are alive",
-    "doctor": "check a realm after an upgrade, and show how to fix each problem",
-    "heal": "show the self-healing log, or preview the actions for a fault",
-    "dead": "list, retry and delete dead letters (durable events that failed)",
-    "durable": "list the durable names with their backlogs, or delete a name",
-    "approve": "list the calls that need human approval, and approve or reject them",
-    "vote": "list open proposals, vote on them, and verify decisions",
-    "budget": "show language-model spending, and free stale budget reservations",
-    "session": "list, show and delete the stored conversations of agents",
-    "learning": "list the saved runs of federated learning, or discard a run",
-    "audit": "verify and read a tamper-evident audit log",
-    "why": "trace the causes of a message, or show how a job was awarded",
-    "call": "send a JSON request to an agent and print the reply",
-    "gateway": "serve agents over MCP, A2A, the OpenAI chat API and plain HTTP",
-    "mcp": "serve agents as an MCP server on standard input and output",
-    "hire": "list the services that agents offer for a price",
-    "chain": "deploy smart contracts on a blockchain, and reclaim unspent coins",
-    "load": "run a load test against agents",
-    "tap": "print messages live as they pass through the broker",
-    "content": "store, share and download files of any size",
-    "data": "analyze private data that stays with its owners",
-    "detect": "score the rows of a CSV file for anomalies",
-    "proto": "compile .proto files to Python, or export the agents' message types",
+COMMAND_GROUPS = {
+    "Build and run agents": {
+        "new": "create a starter project with an agent and its tests",
+        "demo": "run a demo: anomaly detection, self-healing, learning or a team",
+        "run": "run agents until SIGTERM or Ctrl-C",
+        "call": "send a JSON request to an agent and print the reply",
+        "proto": "compile .proto files to Python, or export the agents' message types",
+        "load": "run a load test against agents",
+        "gateway": "serve agents over MCP, A2A, the OpenAI chat API and plain HTTP",
+        "mcp": "serve agents as an MCP server on standard input and output",
+    },
+    "Set up servers and realms": {
+        "server": "run a nats-server in the foreground",
+        "cluster": "show servers, replicas and lag; add replicas or enlarge a stream",
+        "site": "set up a central hub server, and sites that keep working offline",
+        "realm": "create and manage a secure realm, where every node has an identity",
+        "identity": "create, enroll, rotate and revoke the identities of nodes",
+        "backup": "save the stored data of a running realm in a file",
+        "restore": "restore a backup on new, empty servers",
+    },
+    "Inspect and repair a running realm": {
+        "ps": "list the running agents with their message rates and failures",
+        "members": "list the nodes and show which of them are alive",
+        "dashboard": "serve a web page with problems, nodes, conversations and history",
+        "tap": "print messages live as they pass through the broker",
+        "why": "trace the causes of a message, or show how a job was awarded",
+        "doctor": "check a realm after an upgrade, and show how to fix each problem",
+        "heal": "show the self-healing log, or preview the actions for a fault",
+        "dead": "list, retry and delete dead letters (durable events that failed)",
+        "durable": "list the durable names with their backlogs, or delete a name",
+        "audit": "verify and read a tamper-evident audit log",
+    },
+    "Manage conversations, decisions and payments": {
+        "session": "list, show and delete the stored conversations of agents",
+        "budget": "show language-model spending, and free stale budget reservations",
+        "approve": "list the calls that need human approval, and approve or reject them",
+        "vote": "list open proposals, vote on them, and verify decisions",
+        "hire": "list the services that agents offer for a price",
+        "chain": "deploy smart contracts on a blockchain, and reclaim unspent coins",
+    },
+    "Work with files and data": {
+        "content": "store, share and download files of any size",
+        "data": "analyze private data that stays with its owners",
+        "detect": "score the rows of a CSV file for anomalies",
+        "learning": "list the saved runs of federated learning, or discard a run",
+    },
 }
-"""The summary of each command. To add a command, add a line here and a module ``_NAME`` in `commands`."""
+"""The summary of each command, by heading. To add a command, add a line here and a module ``_NAME`` in `commands`."""
+COMMANDS = {name: summary for group in COMMAND_GROUPS.values() for name, summary in group.items()}
 
 INTERRUPTED = 130
 UNREAD = 141
@@ -70,7 +81,6 @@ options:
   -h, --help  show this help message and exit
   --version   show program's version number and exit
 
-commands:
 {commands}
 
 Run 'agentbus COMMAND --help' for the options of a command.
@@ -166,7 +176,10 @@ def _told_at_once(words: Sequence[str]) -> str:
     """Return the overview or the version without importing argparse, or an empty string for other arguments."""
     match words[:1]:
         case ["--help" | "-h"]:
-            listed = "\n".join(f"  {name:<9} {summary}" for name, summary in COMMANDS.items())
+            listed = "\n\n".join(
+                "\n".join([f"{heading}:", *(f"  {name:<9} {summary}" for name, summary in group.items())])
+                for heading, group in COMMAND_GROUPS.items()
+            )
             return _OVERVIEW.format(usage=USAGE, commands=listed).rstrip()
         case ["--version"]:
             return f"agentbus {__version__}"

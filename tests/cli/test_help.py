@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from agentbus import __version__
-from agentbus.cli._main import COMMANDS, main, parse
+from agentbus.cli._main import COMMAND_GROUPS, COMMANDS, main, parse
 from tests.cli.commands import ROOT, environment
 
 HEAVY = ("asyncio", "nats", "google", "rich", "structlog", "uvloop", "inspect", "ssl", "socket", "dataclasses")
@@ -67,6 +67,13 @@ def test_the_overview_lists_every_command(capsys: pytest.CaptureFixture[str]) ->
     told = capsys.readouterr().out
     for name, summary in COMMANDS.items():
         assert f"  {name:<9} {summary}\n" in told
+
+
+def test_the_overview_lists_each_command_once_under_its_heading(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--help"]) == 0
+    sections = {heading: lines for heading, *lines in map(str.splitlines, capsys.readouterr().out.split("\n\n"))}
+    listed = [line.split()[0] for heading in COMMAND_GROUPS for line in sections[f"{heading}:"]]
+    assert listed == list(COMMANDS)
 
 
 @pytest.mark.parametrize("name", COMMANDS)

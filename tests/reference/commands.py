@@ -117,8 +117,10 @@ def page() -> Iterator[str]:
     """The page as blocks."""
     yield "# Commands"
     yield INTRO
-    rows = [(f"[`agentbus {name}`](#agentbus-{name})", summary) for name, summary in program.COMMANDS.items()]
-    yield table(("command", "what it does"), rows)
+    for heading, commands in program.COMMAND_GROUPS.items():
+        yield f"**{heading}**"
+        rows = [(f"[`agentbus {name}`](#agentbus-{name})", summary) for name, summary in commands.items()]
+        yield table(("command", "what it does"), rows)
     for title, group in shared().items():
         yield f"## {title}"
         yield table(HEAD, group)
