@@ -2,6 +2,11 @@
 
 A value is accepted if it has only one possible meaning. Otherwise the call raises an error that says what to write
 instead.
+
+A settings class declares the limits of each numeric field in its annotation, and calls `check_settings`::
+
+    fanout: Annotated[int, AtLeast(1)] = 2
+    period_s: Annotated[float, Above(0), FINITE] = 0.5
 """
 
 from __future__ import annotations
@@ -11,8 +16,11 @@ import sys
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from enum import Enum
+from functools import cache
+from math import inf, isnan
+from numbers import Real
 from operator import index
-from typing import Any, TypeVar, cast
+from typing import Annotated, Any, ClassVar, TypeVar, cast, get_args, get_origin
 
 from .errors import ConfigurationError, DefinitionError
 
@@ -173,28 +181,6 @@ def settle_whole(values: object, *fields: str) -> None:
             object.__setattr__(values, name, after)
 
 
-def settle_numbers(values: object) -> None:
-    """Normalize the ``int`` and ``float`` fields of a frozen dataclass. Call this first in ``__post_init__``.
-
-    Numpy numbers become Python numbers, and whole floats in ``int`` fields become ints.
-
-    Raises:
-        ConfigurationError: A field does not contain a number. The message names the field.
-    """
-    fields = cast("dict[str, Any]", type(values).__dataclass_fields__)  # type: ignore[attr-defined]
-    for name, field in fields.items():
-        if field.type not in ("int", "float", int, float):
-            continue
-        before = getattr(values, name)
-        if isinstance(before, int):  # keep subclasses of int, which mark the defaults of stream limits
-            continue
-        after = number(f"{type(values).__name__}: {name}", before)
-        if field.type in ("int", int) and (exact := whole(after)) is not None:
-            after = exact
-        if after is not before:
-            object.__setattr__(values, name, after)
-
-
 def _instead(given: object, wanted: str) -> str:
     """Return the remedy for a value that is not a number."""
     if isinstance(plain(given), list | tuple):
@@ -215,3 +201,166 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
 
         return inspect.signature(function, annotation_format=Format.FORWARDREF)
     return inspect.signature(function)
+
+
+class _Bound:
+    """One end of a setting's range."""
+
+    __slots__ = ("value",)
+    words: ClassVar[str]
+
+    def __init__(self, value: float) -> None:
+        self.value = value
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.value!r})"
+
+    def __str__(self) -> str:
+        return f"{self.words} {self.value:{',' if isinstance(self.value, int) else 'g'}}"
+
+    def allows(self, value: float) -> bool:
+        raise NotImplementedError
+
+
+class AtLeast(_Bound):
+    """The smallest value of a setting."""
+
+    words = "at least"
+
+    def allows(self, value: float) -> bool:
+        return value >= self.value
+
+
+class Above(_Bound):
+    """A value that a setting must exceed."""
+
+    words = "above"
+
+    def allows(self, value: float) -> bool:
+        return value > self.value
+
+
+class AtMost(_Bound):
+    """The largest value of a setting."""
+
+    words = "at most"
+
+    def allows(self, value: float) -> bool:
+        return value <= self.value
+
+
+class Below(_Bound):
+    """A value that a setting must stay under."""
+
+    words = "below"
+
+    def allows(self, value: float) -> bool:
+        return value < self.value
+
+
+FINITE = "finite"
+"""Marks a setting that may not be infinite."""
+DURATION = "duration"
+"""Marks a number of seconds that users could confuse with a timestamp. See `check_duration`."""
+OR_INFINITY = "or infinity"
+"""Marks an ``int`` setting that also accepts infinity, for no limit."""
+THRESHOLD = "threshold"
+"""Marks an ``int`` setting that is never used as an index or a length, so that fractions and infinity work too."""
+
+
+class SettingRule:
+    """The values that a numeric setting accepts, according to its annotation. No setting accepts NaN."""
+
+    __slots__ = ("_bounds", "_duration", "_finite", "_integer", "_whole", "optional")
+
+    def __init__(self, annotation: object) -> None:
+        kind, *markers = get_args(annotation) if get_origin(annotation) is Annotated else (annotation,)
+        kinds = get_args(kind) or (kind,)
+        self.optional = type(None) in kinds
+        self._bounds = tuple(marker for marker in markers if isinstance(marker, _Bound))
+        self._integer = int in kinds
+        self._whole = self._integer and THRESHOLD not in markers
+        self._finite = FINITE in markers or (self._whole and OR_INFINITY not in markers)
+        self._duration = DURATION in markers
+
+    def __str__(self) -> str:
+        """Describe the accepted values for errors and the reference, for example "a whole number, at least 1"."""
+        kind = "a whole number" if self._whole else "a finite number" if self._finite else "a number"
+        if self._whole and not self._finite:
+            kind += " or infinity"
+        return f"{kind}, {' and '.join(map(str, self._bounds))}" if self._bounds else kind
+
+    def convert(self, owner: str, name: str, given: Any) -> float:
+        """Return the value as a Python number, or raise an error that names the class `owner` and the field `name`."""
+        value = real(given)
+        if value is None:
+            if not isinstance(given, Real):
+                remedy = _instead(given, str(self)).removeprefix("use ")
+                raise DefinitionError(f"{owner}: {name}={shown(given)} is not a number. Use {remedy}.")
+            value = float(given)
+        if self._integer and isinstance(value, float) and value.is_integer():
+            value = int(value)
+        if problem := self._problem(value):
+            raise ConfigurationError(f"{owner}: {name}={shown(value)} {problem}. Use {self}.")
+        if self._duration:
+            check_duration(name, value)
+        return value
+
+    def _problem(self, value: float) -> str:
+        if isinstance(value, float) and isnan(value):
+            return "is not a number"
+        for bound in self._bounds:
+            if not bound.allows(value):
+                return "is too small" if isinstance(bound, AtLeast | Above) else "is too large"
+        if value in (inf, -inf):
+            return "is not finite" if self._finite else ""
+        return "is not a whole number" if self._whole and not isinstance(value, int) else ""
+
+
+def check_settings(settings: object, *, may_be_none: tuple[str, ...] = ()) -> None:
+    """Check and normalize the numeric fields of a frozen dataclass. Call this first in ``__post_init__``.
+
+    Numpy numbers become Python numbers, and whole floats in ``int`` fields become ints. A field that has its default
+    is skipped, so its annotation is not evaluated while agentbus is imported. The tests check the defaults instead.
+
+    Args:
+        settings: An instance of a settings class of agentbus, or of a subclass.
+        may_be_none: The fields that tolerate None although their annotations do not offer it.
+
+    Raises:
+        ConfigurationError: A value is NaN or breaks a limit. If the value is not a number at all, the error is a
+            `DefinitionError`, which is also a `TypeError`.
+    """
+    kind: type = type(settings)
+    for name, default in numeric_settings(kind):
+        given = getattr(settings, name)
+        if given is default:
+            continue
+        rule = setting_rule(kind, name)
+        if given is None and (rule.optional or name in may_be_none):
+            continue
+        if (value := rule.convert(kind.__name__, name, given)) is not given:
+            object.__setattr__(settings, name, value)
+
+
+@cache
+def numeric_settings(kind: type) -> tuple[tuple[str, object], ...]:
+    """Return the name and the default of each numeric field of a settings class."""
+    return tuple(
+        (name, field.default)
+        for name, field in _declaring_class(kind).__dataclass_fields__.items()
+        if field.type.startswith("Annotated[") or field.type.removesuffix(" | None") in ("int", "float")
+    )
+
+
+@cache
+def setting_rule(kind: type, name: str) -> SettingRule:
+    """Return the rule for a numeric field of a settings class."""
+    declaring = _declaring_class(kind)
+    # `get_type_hints` would evaluate the annotations of all fields, and some of those import higher layers.
+    return SettingRule(eval(declaring.__dataclass_fields__[name].type, vars(sys.modules[declaring.__module__])))
+
+
+def _declaring_class(kind: type) -> Any:
+    """Return the settings class itself for a user's subclass, whose own fields agentbus does not check."""
+    return next(base for base in kind.__mro__ if base.__module__.startswith("agentbus."))

@@ -16,9 +16,9 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
 from math import inf
-from typing import Protocol, runtime_checkable
+from typing import Annotated, Protocol, runtime_checkable
 
-from .errors import ConfigurationError
+from ._validation import FINITE, THRESHOLD, Above, AtLeast, check_settings
 
 __all__ = ["BROKEN", "FLOOD", "FORGED", "INVALID", "KEPT", "Limits", "Rate", "Watcher"]
 
@@ -36,14 +36,11 @@ class Rate:
             senders. To serve the senders in turn instead, give the node `Limits` with ``fair=True``.
     """
 
-    per_s: float
-    burst: int = 1
+    per_s: Annotated[float, Above(0), FINITE]
+    burst: Annotated[int, AtLeast(1), THRESHOLD] = 1
 
     def __post_init__(self) -> None:
-        if not 0 < self.per_s < float("inf"):
-            raise ConfigurationError(f"Rate: per_s={self.per_s!r}: use a number above 0")
-        if self.burst < 1:
-            raise ConfigurationError(f"Rate: burst={self.burst!r}: use at least 1")
+        check_settings(self)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,11 +61,10 @@ class Limits:
 
     per_sender: Rate | None = None
     fair: bool = True
-    senders: int = 4096
+    senders: Annotated[int, AtLeast(1), THRESHOLD] = 4096
 
     def __post_init__(self) -> None:
-        if self.senders < 1:
-            raise ConfigurationError(f"Limits: senders={self.senders!r}: use at least 1")
+        check_settings(self)
 
 
 @runtime_checkable

@@ -11,10 +11,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Annotated, Literal
 
 from .._backoff import backoff_s
-from .._validation import check_duration
+from .._validation import DURATION, THRESHOLD, Above, AtLeast, check_settings
 from ..errors import AgentBusError, ConfigurationError
 
 
@@ -61,25 +61,16 @@ class Supervision:
             failed.
     """
 
-    max_restarts: int = 3
-    within_s: float = 60.0
+    max_restarts: Annotated[int, AtLeast(0), THRESHOLD] = 3
+    within_s: Annotated[float, Above(0), DURATION] = 60.0
     then: Literal["stop", "escalate"] = "stop"
     on_failure: Literal["restart", "resume"] = "restart"
-    backoff_s: float = 0.1
-    max_backoff_s: float = 10.0
-    start_s: float = 60.0
+    backoff_s: Annotated[float, AtLeast(0), DURATION] = 0.1
+    max_backoff_s: Annotated[float, AtLeast(0), DURATION] = 10.0
+    start_s: Annotated[float, Above(0), DURATION] = 60.0
 
     def __post_init__(self) -> None:
-        if (
-            self.max_restarts < 0
-            or self.within_s <= 0
-            or self.start_s <= 0
-            or self.backoff_s < 0
-            or self.max_backoff_s < 0
-        ):
-            raise ConfigurationError(f"{self}: max_restarts, backoff_s and max_backoff_s must be >= 0 and within_s > 0")
-        for name in ("within_s", "backoff_s", "max_backoff_s", "start_s"):
-            check_duration(name, getattr(self, name))
+        check_settings(self)
         if self.then not in ("stop", "escalate") or self.on_failure not in ("restart", "resume"):
             raise ConfigurationError(f"{self}: then is 'stop' or 'escalate', on_failure is 'restart' or 'resume'")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import ceil, exp, log, sqrt
-from typing import Literal
+from typing import Annotated, Literal
 
-from .._validation import settle_numbers
+from .._validation import FINITE, THRESHOLD, Above, AtLeast, Below, check_settings
 from ..errors import ConfigurationError
 
 PUSH_PULL_SHRINKS = 1.0 / (2.0 * sqrt(exp(1.0)))
@@ -38,23 +38,19 @@ class AggregationConfig:
     """
 
     mode: Literal["push-pull", "push-sum"] = "push-pull"
-    period_s: float = 0.5
-    precision: float = 1e-5
-    epochs: float = 2.0
-    spread_rounds: int = 8
-    repeats: int = 4
-    max_keys: int = 8_192
+    period_s: Annotated[float, Above(0)] = 0.5
+    precision: Annotated[float, Above(0), Below(1)] = 1e-5
+    epochs: Annotated[float, AtLeast(1)] = 2.0
+    spread_rounds: Annotated[int, AtLeast(0), THRESHOLD, FINITE] = 8
+    repeats: Annotated[int, AtLeast(1)] = 4
+    max_keys: Annotated[int, AtLeast(4), THRESHOLD] = 8_192
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
+        check_settings(self)
         if self.mode not in ("push-pull", "push-sum"):
             raise ConfigurationError(
                 f"aggregation: mode={self.mode!r} is not supported. Write 'push-pull' or 'push-sum'"
             )
-        if self.period_s <= 0.0 or not 0.0 < self.precision < 1.0 or self.epochs < 1.0:
-            raise ConfigurationError("aggregation: period_s > 0, 0 < precision < 1 and epochs >= 1 must hold")
-        if self.spread_rounds < 0 or self.repeats < 1 or self.max_keys < 4:
-            raise ConfigurationError("aggregation: spread_rounds >= 0, repeats >= 1 and max_keys >= 4 must hold")
 
     def settle_rounds(self, members: int) -> int:
         """Return the number of rounds until the estimates of `members` nodes differ by at most `precision`.

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import ceil, floor, inf, isfinite, log, nan, sqrt
-from typing import Protocol
+from typing import Annotated, Protocol
 
-from .._validation import number, real, settle_numbers, shown
+from .._validation import Above, AtLeast, AtMost, Below, check_settings, number, real, shown
 from ..errors import ConfigurationError
 
 SMALLEST = 1e-9
@@ -55,14 +55,10 @@ class Relative:
         error: the largest relative error of a quantile.
     """
 
-    error: float
+    error: Annotated[float, AtLeast(1e-4), AtMost(1)]
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        if not 1e-4 <= self.error <= 1.0:
-            raise ConfigurationError(
-                f"bins: Relative({self.error!r}) is out of range. Write a share from 0.0001 to 1, such as 0.01"
-            )
+        check_settings(self)
 
     @property
     def tag(self) -> str:
@@ -98,14 +94,10 @@ class Absolute:
         width: the width of each bin, in the unit of the values. The error of a quantile is at most this width.
     """
 
-    width: float
+    width: Annotated[float, Above(0), Below(LARGEST)]
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        if not 0.0 < self.width < LARGEST:
-            raise ConfigurationError(
-                f"bins: Absolute({self.width!r}) is out of range. Write a width above 0, such as 1/1024 for scores"
-            )
+        check_settings(self)
 
     @property
     def tag(self) -> str:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from math import ceil, isfinite, log10
+from math import ceil, log10
+from typing import Annotated
 
+from .._validation import FINITE, OR_INFINITY, THRESHOLD, Above, AtLeast, check_settings
 from ..errors import ConfigurationError
 
 MAX_NAME_BYTES = 256
@@ -39,24 +41,19 @@ class BlackboardConfig:
             messages. The remaining entries follow in later rounds.
     """
 
-    period_s: float = 0.5
-    fanout: int = 2
-    retransmit: int = 2
-    forget_s: float = 3600.0
-    max_ahead_s: float = 60.0
-    max_entries: int = 4_096
-    max_bytes: int = 1 << 20
-    max_value_bytes: int = 16_384
-    message_bytes: int = 65_536
-    burst: int = 4
+    period_s: Annotated[float, Above(0), FINITE] = 0.5
+    fanout: Annotated[int, AtLeast(1), OR_INFINITY] = 2
+    retransmit: Annotated[int, AtLeast(1), THRESHOLD] = 2
+    forget_s: Annotated[float, Above(0), FINITE] = 3600.0
+    max_ahead_s: Annotated[float, Above(0), FINITE] = 60.0
+    max_entries: Annotated[int, AtLeast(1), THRESHOLD] = 4_096
+    max_bytes: Annotated[int, AtLeast(1), THRESHOLD] = 1 << 20
+    max_value_bytes: Annotated[int, AtLeast(1), THRESHOLD] = 16_384
+    message_bytes: Annotated[int, OR_INFINITY] = 65_536
+    burst: Annotated[int, AtLeast(1)] = 4
 
     def __post_init__(self) -> None:
-        for name in ("period_s", "forget_s", "max_ahead_s"):
-            if not isfinite(getattr(self, name)) or getattr(self, name) <= 0:
-                raise ConfigurationError(f"blackboard: {name}={getattr(self, name)!r}: write a number above 0")
-        for name in ("fanout", "retransmit", "max_entries", "max_bytes", "max_value_bytes", "burst"):
-            if getattr(self, name) < 1:
-                raise ConfigurationError(f"blackboard: {name}={getattr(self, name)!r}: write 1 or more")
+        check_settings(self)
         if self.max_value_bytes + 1_024 > self.message_bytes:
             raise ConfigurationError("blackboard: max_value_bytes + 1024 <= message_bytes must hold")
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Annotated
 
-from .._validation import settle_numbers
-from ..errors import ConfigurationError
+from .._validation import THRESHOLD, Above, AtLeast, check_settings
 from .verdicts._config import VerdictConfig
 from .watch._config import WatchConfig
 
@@ -33,19 +33,15 @@ class DetectionConfig:
 
     verdicts: VerdictConfig = field(default_factory=VerdictConfig)
     watch: WatchConfig | None = field(default_factory=WatchConfig)
-    reproductions: int = 4
-    reproduce_s: float = 2.0
-    max_waiting: int = 64
-    evidence_bytes: int = 1024
-    scores: int = 4096
-    score_names: int = 64
+    reproductions: Annotated[int, AtLeast(1), THRESHOLD] = 4
+    reproduce_s: Annotated[float, Above(0)] = 2.0
+    max_waiting: Annotated[int, AtLeast(1), THRESHOLD] = 64
+    evidence_bytes: Annotated[int, AtLeast(1), THRESHOLD] = 1024
+    scores: Annotated[int, AtLeast(1)] = 4096
+    score_names: Annotated[int, AtLeast(1), THRESHOLD] = 64
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        if min(self.reproductions, self.max_waiting, self.evidence_bytes, self.scores, self.score_names) < 1:
-            raise ConfigurationError(f"{self}: every limit must be at least 1")
-        if self.reproduce_s <= 0:
-            raise ConfigurationError(f"reproduce_s={self.reproduce_s}: use a number of seconds above 0")
+        check_settings(self)
 
 
 def quorum_of(faulty: int, *, watch: WatchConfig | None = None) -> DetectionConfig:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from math import isfinite
+from typing import Annotated
 
 from agentbus._backoff import backoff_s
 
-from ..errors import ConfigurationError
+from .._validation import FINITE, THRESHOLD, Above, AtLeast, AtMost, check_settings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,40 +53,29 @@ class HealingConfig:
         dry_run: if True, the healer only logs the actions that it would take, and changes nothing.
     """
 
-    faulty: int = 3
-    max_share: float = 0.34
-    probation_s: float = 10.0
-    probation_max_s: float = 600.0
-    probation_weight: float = 0.25
-    window_s: float = 600.0
-    escalate_after: int = 3
+    faulty: Annotated[int, AtLeast(0), THRESHOLD] = 3
+    max_share: Annotated[float, AtLeast(0), AtMost(1)] = 0.34
+    probation_s: Annotated[float, Above(0), FINITE] = 10.0
+    probation_max_s: Annotated[float, Above(0), FINITE] = 600.0
+    probation_weight: Annotated[float, AtLeast(0), AtMost(1)] = 0.25
+    window_s: Annotated[float, Above(0), FINITE] = 600.0
+    escalate_after: Annotated[int, AtLeast(1), THRESHOLD] = 3
     restart_slow: bool = True
-    repeat_s: float = 2.0
-    per_agent: int = 6
-    per_kind: int = 32
-    per_fleet: int = 64
-    limit_s: float = 60.0
-    defer_s: float = 60.0
-    turn_s: float = 1.0
-    restart_s: float = 10.0
-    attempts: int = 3
-    effect_s: float = 5.0
-    pull_s: float = 5.0
+    repeat_s: Annotated[float, Above(0), FINITE] = 2.0
+    per_agent: Annotated[int, AtLeast(1), THRESHOLD] = 6
+    per_kind: Annotated[int, AtLeast(1), THRESHOLD] = 32
+    per_fleet: Annotated[int, AtLeast(1), THRESHOLD] = 64
+    limit_s: Annotated[float, Above(0), FINITE] = 60.0
+    defer_s: Annotated[float, Above(0), FINITE] = 60.0
+    turn_s: Annotated[float, Above(0), FINITE] = 1.0
+    restart_s: Annotated[float, Above(0), FINITE] = 10.0
+    attempts: Annotated[int, AtLeast(1), THRESHOLD] = 3
+    effect_s: Annotated[float, Above(0), FINITE] = 5.0
+    pull_s: Annotated[float, Above(0), FINITE] = 5.0
     dry_run: bool = False
 
     def __post_init__(self) -> None:
-        for name in ("per_agent", "per_kind", "per_fleet", "attempts", "escalate_after"):
-            if getattr(self, name) < 1:
-                raise ConfigurationError(f"HealingConfig: {name}={getattr(self, name)!r}: use a whole number from 1")
-        for name in _SECONDS:
-            value = getattr(self, name)
-            if not (isfinite(value) and value > 0):
-                raise ConfigurationError(f"HealingConfig: {name}={value!r}: use a number of seconds above 0")
-        if self.faulty < 0:
-            raise ConfigurationError(f"HealingConfig: faulty={self.faulty!r}: use a whole number from 0")
-        for name in ("max_share", "probation_weight"):
-            if not 0.0 <= getattr(self, name) <= 1.0:
-                raise ConfigurationError(f"HealingConfig: {name}={getattr(self, name)!r}: use a share, 0 to 1")
+        check_settings(self)
 
     def voices(self) -> int:
         """Return how many nodes must report a standing before this node adopts it, which is `faulty` + 1."""
@@ -114,17 +103,3 @@ class HealingConfig:
     def wan(cls, *, faulty: int = 3) -> HealingConfig:
         """Return settings for several continents, where messages take up to a second."""
         return cls(faulty=faulty, turn_s=3.0, restart_s=30.0, probation_s=30.0, repeat_s=10.0, pull_s=10.0)
-
-
-_SECONDS = (
-    "probation_s",
-    "probation_max_s",
-    "window_s",
-    "repeat_s",
-    "limit_s",
-    "defer_s",
-    "turn_s",
-    "restart_s",
-    "effect_s",
-    "pull_s",
-)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from inspect import iscoroutinefunction
-from typing import Literal, cast
+from typing import Annotated, Literal, cast
 
 from .. import _upward as upward
-from .._validation import whole
+from .._validation import AtLeast, check_settings
 from ..errors import ConfigurationError
 from ._policy import Policy, check_policy
 
@@ -36,15 +36,14 @@ class Healing:
 
     network: Literal["local", "lan", "wan"] = "lan"
     _: KW_ONLY
-    faulty: int = 1
+    faulty: Annotated[int, AtLeast(1)] = 1
     policy: Policy | None = None
     reproducers: Mapping[str, upward.Reproducer] | None = None
 
     def __post_init__(self) -> None:
+        check_settings(self)
         if self.network not in ("local", "lan", "wan"):
             raise ConfigurationError(f"Healing: network={self.network!r} is unknown. Use 'local', 'lan' or 'wan'.")
-        if (whole(self.faulty) or 0) < 1:
-            raise ConfigurationError(f"Healing: faulty={self.faulty!r} is invalid. Use an integer of at least 1.")
         check_policy(self.policy, "Healing")
         _check_reproducers(self.reproducers or {})
 

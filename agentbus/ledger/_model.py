@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Annotated
 
-from ..errors import ConfigurationError
+from .._validation import OR_INFINITY, THRESHOLD, Above, AtLeast, check_settings
 
 
 class Kind(StrEnum):
@@ -99,16 +100,13 @@ class LedgerConfig:
         retry_s: Seconds to wait after a failed write.
     """
 
-    queue: int = 65_536
-    batch: int = 1_024
-    whole: int = 32_768
-    quorum: int = 0
-    cosign_s: float = 2.0
-    append_s: float = 30.0
-    retry_s: float = 0.5
+    queue: Annotated[int, AtLeast(1), THRESHOLD] = 65_536
+    batch: Annotated[int, AtLeast(1), OR_INFINITY] = 1_024
+    whole: Annotated[int, AtLeast(0), THRESHOLD] = 32_768
+    quorum: Annotated[int, AtLeast(0), THRESHOLD] = 0
+    cosign_s: Annotated[float, Above(0)] = 2.0
+    append_s: Annotated[float, Above(0)] = 30.0
+    retry_s: Annotated[float, Above(0)] = 0.5
 
     def __post_init__(self) -> None:
-        if min(self.queue, self.batch) < 1 or min(self.whole, self.quorum) < 0:
-            raise ConfigurationError("queue and batch must be at least 1, and whole and quorum at least 0")
-        if min(self.cosign_s, self.append_s, self.retry_s) <= 0:
-            raise ConfigurationError("cosign_s, append_s and retry_s must be above 0 seconds")
+        check_settings(self)

@@ -16,8 +16,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from math import ceil, fsum, inf, isfinite, log, log1p
+from typing import Annotated
 
-from .._validation import names, number, settle_numbers
+from .._validation import Above, AtLeast, Below, check_settings, names, number
 from ..bidding._award_rules import Bid as Offered
 from ..errors import ConfigurationError
 
@@ -48,28 +49,15 @@ class ReputationConfig:
     """
 
     pretrusted: frozenset[str]
-    alpha: float = 0.5
-    half_life_s: float = inf
-    tolerance: float = 1e-14
+    alpha: Annotated[float, AtLeast(MIN_ALPHA), Below(1)] = 0.5
+    half_life_s: Annotated[float, Above(0)] = inf
+    tolerance: Annotated[float, AtLeast(1e-15), Below(1)] = 1e-14
 
     def __post_init__(self) -> None:
-        """Checks the values.
-
-        Raises:
-            ConfigurationError: an invalid value.
-        """
-        settle_numbers(self)
+        check_settings(self)
         object.__setattr__(self, "pretrusted", frozenset(names(self.pretrusted)))
         if not self.pretrusted:
             raise ConfigurationError("EigenTrust needs a starting point. Name at least one pre-trusted agent")
-        if not MIN_ALPHA <= self.alpha < 1.0:
-            raise ConfigurationError(
-                f"alpha={self.alpha} is out of range. Use at least {MIN_ALPHA} and below 1, usually 0.5"
-            )
-        if not self.half_life_s > 0.0:
-            raise ConfigurationError(f"half_life_s={self.half_life_s} is invalid. Use seconds above 0, or infinity")
-        if not 1e-15 <= self.tolerance < 1.0:
-            raise ConfigurationError(f"tolerance={self.tolerance} is out of range. Use 1e-15 to 1")
 
     @property
     def iterations(self) -> int:

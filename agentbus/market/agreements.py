@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from enum import Enum
 from math import isfinite
 
-from .._validation import check_key, settle_numbers, settle_whole, shown
+from .._validation import check_key, number, settle_whole, shown
 from ..errors import ConfigurationError
 from ._model import MAX_BIDDERS, Reason, Refusal, Tick, checked, wrong_amount
 from .escrow._model import Command, Dispute, Hold, Refund, Resolve, Settle, is_name
@@ -81,7 +81,9 @@ class Demand:
     arbiter: str = ""
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
+        for name in ("units", "price", "made_s", "offers_until_s", "work_until_s", "settle_until_s"):
+            object.__setattr__(self, name, number(f"Demand: {name}", getattr(self, name)))
+        settle_whole(self, "units", "price")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

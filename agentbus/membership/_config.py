@@ -16,8 +16,9 @@ gossip intervals later. `expected_detection_s` computes this time for a configur
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Annotated, Literal
 
+from .._validation import THRESHOLD, Above, AtLeast, Below, check_settings
 from ..errors import ConfigurationError
 from ._suspicion_timeout import scale
 
@@ -93,58 +94,46 @@ class MembershipConfig:
             connection attempts.
     """
 
-    period_s: float = 1.0
-    timeout_s: float = 0.3
-    indirect: int = 3
-    alpha: float = 4.0
-    beta: float = 6.0
-    confirmations: int = 3
-    retransmit: int = 4
-    gossip_s: float = 0.2
-    fanout: int = 3
-    push_pull_s: float = 30.0
-    revive_s: float = 5.0
-    rejoin_s: float = 20.0
-    join_s: float = 2.0
-    answers: float = 3.0
+    period_s: Annotated[float, Above(0)] = 1.0
+    timeout_s: Annotated[float, Above(0)] = 0.3
+    indirect: Annotated[int, AtLeast(0)] = 3
+    alpha: Annotated[float, Above(0)] = 4.0
+    beta: Annotated[float, AtLeast(1)] = 6.0
+    confirmations: Annotated[int, AtLeast(0), THRESHOLD] = 3
+    retransmit: Annotated[int, AtLeast(1), THRESHOLD] = 4
+    gossip_s: Annotated[float, Above(0)] = 0.2
+    fanout: Annotated[int, AtLeast(1)] = 3
+    push_pull_s: Annotated[float, AtLeast(0)] = 30.0
+    revive_s: Annotated[float, AtLeast(0)] = 5.0
+    rejoin_s: Annotated[float, AtLeast(0)] = 20.0
+    join_s: Annotated[float, Above(0)] = 2.0
+    answers: Annotated[float, Above(0)] = 3.0
     answer_within_s: float = 0.2
     probe_order: Literal["round-robin", "random"] = "round-robin"
-    max_health: int = 8
-    nack_share: float = 0.8
-    reclaim_s: float = 3600.0
-    max_members: int = 16_384
-    packet_bytes: int = 8_192
-    table_bytes: int = 65_536
-    agents_bytes: int = 4_096
+    max_health: Annotated[int, AtLeast(0), THRESHOLD] = 8
+    nack_share: Annotated[float, Above(0), Below(1)] = 0.8
+    reclaim_s: Annotated[float, Above(0)] = 3600.0
+    max_members: Annotated[int, AtLeast(1), THRESHOLD] = 16_384
+    packet_bytes: Annotated[int, THRESHOLD] = 8_192
+    table_bytes: Annotated[int, THRESHOLD] = 65_536
+    agents_bytes: Annotated[int, THRESHOLD] = 4_096
     local_health: bool = True
     nacks: bool = True
     buddy: bool = True
     confirm: bool = True
-    voices: int = 2
+    voices: Annotated[int, AtLeast(1), THRESHOLD] = 2
     freeze: bool = True
-    lag_s: float = 0.25
-    settle_s: float = 1.0
+    lag_s: Annotated[float, Above(0)] = 0.25
+    settle_s: Annotated[float, AtLeast(0)] = 1.0
     outage_settle_s: float = 4.0
 
     def __post_init__(self) -> None:
-        if not 0.0 < self.timeout_s < self.period_s:
+        check_settings(self)
+        if self.timeout_s >= self.period_s:
             raise ConfigurationError(
                 f"membership: timeout_s={self.timeout_s:g} with period_s={self.period_s:g}: the indirect probe needs "
                 "the rest of the period. Choose 0 < timeout_s < period_s"
             )
-        for name in ("alpha", "gossip_s", "join_s", "reclaim_s", "lag_s", "answers"):
-            if getattr(self, name) <= 0:
-                raise ConfigurationError(
-                    f"membership: {name}={getattr(self, name)!r} is too small. Write a number above 0"
-                )
-        for name in ("indirect", "confirmations", "max_health", "push_pull_s", "revive_s", "rejoin_s", "settle_s"):
-            if getattr(self, name) < 0:
-                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r} is too small. Write 0 or more")
-        for name in ("retransmit", "fanout", "max_members", "voices"):
-            if getattr(self, name) < 1:
-                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r} is too small. Write 1 or more")
-        if self.beta < 1.0 or not 0.0 < self.nack_share < 1.0:
-            raise ConfigurationError("membership: beta must be 1 or more, and nack_share must be between 0 and 1")
         if self.agents_bytes + 512 > self.packet_bytes or self.packet_bytes > self.table_bytes:
             raise ConfigurationError("membership: agents_bytes + 512 <= packet_bytes <= table_bytes must hold")
 

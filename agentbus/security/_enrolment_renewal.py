@@ -17,9 +17,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from time import monotonic
-from typing import Protocol
+from typing import Annotated, Protocol
 
 from .._backoff import backoff_s
+from .._validation import Above, AtLeast, Below, check_settings
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability._loggers import get_logger, traced
@@ -103,17 +104,16 @@ class RenewalConfig:
         ConfigurationError: A value is out of range.
     """
 
-    at: float = 2 / 3
-    jitter: float = 0.1
-    retry_s: float = 1.0
-    timeout_s: float = 5.0
-    valid_s: int = 0
+    at: Annotated[float, Above(0), Below(1)] = 2 / 3
+    jitter: Annotated[float, Above(0), Below(1)] = 0.1
+    retry_s: Annotated[float, Above(0)] = 1.0
+    timeout_s: Annotated[float, Above(0)] = 5.0
+    valid_s: Annotated[int, AtLeast(0)] = 0
 
     def __post_init__(self) -> None:
-        if not 0 < self.jitter < self.at < 1 or self.retry_s <= 0 or self.timeout_s <= 0 or self.valid_s < 0:
-            raise ConfigurationError(
-                "invalid renewal settings. Use 0 < jitter < at < 1, retry_s > 0, timeout_s > 0 and valid_s >= 0."
-            )
+        check_settings(self)
+        if self.jitter >= self.at:
+            raise ConfigurationError(f"RenewalConfig: jitter={self.jitter} is too large. Use less than at={self.at}.")
 
 
 class CredentialsHolder(Protocol):

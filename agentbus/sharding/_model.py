@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Annotated
 
 from .._subjects import check_name
-from .._validation import settle_numbers
-from ..errors import ConfigurationError
+from .._validation import THRESHOLD, Above, AtLeast, AtMost, Below, check_settings
 from ..peers import PeerId
 from ..storage.leases._model import LeaseConfig
 from ..transports._stream_specs import FOREVER, REPLICAS, StreamLimits
@@ -54,46 +54,27 @@ class ShardConfig:
             limits. By default nothing expires, because a log is useless without its first entries.
     """
 
-    liars: int = 1
-    checked: float = 0.8
-    segment_inputs: int = 16
-    segment_bytes: int = 256 << 10
-    idle_s: float = 0.1
-    report_s: float = 1.0
-    decide_s: float = 0.25
-    patience_s: float = 1.0
-    settle_s: float = 5.0
+    liars: Annotated[int, AtLeast(0), THRESHOLD] = 1
+    checked: Annotated[float, Above(0), Below(1)] = 0.8
+    segment_inputs: Annotated[int, AtLeast(1), THRESHOLD] = 16
+    segment_bytes: Annotated[int, THRESHOLD] = 256 << 10
+    idle_s: Annotated[float, Above(0)] = 0.1
+    report_s: Annotated[float, Above(0)] = 1.0
+    decide_s: Annotated[float, Above(0)] = 0.25
+    patience_s: Annotated[float, Above(0)] = 1.0
+    settle_s: Annotated[float, Above(0)] = 5.0
     flap_memory_s: float = 60.0
-    watchers: int = 3
-    probation_weight: float = 0.25
-    limit: int = 0
-    recheck_s: float = 2.0
-    max_checks: int = 256
-    commit_s: float = 5.0
+    watchers: Annotated[int, AtLeast(1), THRESHOLD] = 3
+    probation_weight: Annotated[float, Above(0), AtMost(1)] = 0.25
+    limit: Annotated[int, AtLeast(0), THRESHOLD] = 0
+    recheck_s: Annotated[float, Above(0)] = 2.0
+    max_checks: Annotated[int, AtLeast(1)] = 256
+    commit_s: Annotated[float, Above(0)] = 5.0
     leases: LeaseConfig = field(default_factory=LeaseConfig)
     limits: StreamLimits = field(default_factory=lambda: StreamLimits(max_age_s=FOREVER))
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        times = (
-            self.idle_s,
-            self.report_s,
-            self.decide_s,
-            self.patience_s,
-            self.settle_s,
-            self.recheck_s,
-            self.commit_s,
-        )
-        if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s setting must be a number of seconds above 0")
-        if not 0.0 < self.checked < 1.0:
-            raise ConfigurationError(f"checked={self.checked} is out of range. Use a probability between 0 and 1")
-        if self.liars < 0 or self.limit < 0 or min(self.segment_inputs, self.watchers, self.max_checks) < 1:
-            raise ConfigurationError(f"{self}: liars and limit must be at least 0, and the counts at least 1")
-        if not 0.0 < self.probation_weight <= 1.0:
-            raise ConfigurationError(
-                f"probation_weight={self.probation_weight} is out of range. Use a value above 0 and at most 1"
-            )
+        check_settings(self)
 
     def draw_probability(self, others: int) -> float:
         """Return the probability with which a worker checks another worker's segment.
@@ -130,14 +111,12 @@ class ShardJob:
     """
 
     name: str
-    shards: int
+    shards: Annotated[int, AtLeast(1)]
     replicas: int = REPLICAS
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
+        check_settings(self)
         check_name(self.name, "job")
-        if self.shards < 1:
-            raise ConfigurationError(f"job {self.name!r}: shards={self.shards} is too small. Use at least 1")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

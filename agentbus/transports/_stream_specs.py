@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Annotated, Any, NamedTuple, TypeVar, cast
 
 from .._subjects import check_subject
-from .._validation import check_duration
+from .._validation import THRESHOLD, check_duration, check_settings
 from ..errors import ConfigurationError, StorageFailed
 
 MESSAGE_ID = "Nats-Msg-Id"
@@ -77,12 +77,15 @@ class StreamLimits:
             default, they are only raised.
     """
 
-    max_bytes: int = default(256 << 20)
+    max_bytes: Annotated[int, THRESHOLD] = default(256 << 20)
     max_age_s: float = default(7 * 86400.0)
-    max_messages: int = UNLIMITED
+    max_messages: Annotated[int, THRESHOLD] = UNLIMITED
     duplicate_window_s: float = default(120.0)
     replicas: int = REPLICAS
     shrink: bool = False
+
+    def __post_init__(self) -> None:
+        check_settings(self, may_be_none=("max_bytes", "max_messages", "replicas"))  # nats-server accepts null
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,6 +32,6 @@ def test_an_array_is_many_numbers() -> None:
 def test_settings() -> None:
     config = AggregationConfig(period_s=np.float32(0.5), max_keys=np.int64(9))
     assert (type(config.period_s), type(config.max_keys)) == (float, int)
-    with pytest.raises(ConfigurationError, match=r"AggregationConfig: max_keys=array\(\[1, 2\]\): use a number"):
+    with pytest.raises(ConfigurationError, match=r"AggregationConfig: max_keys=array\(\[1, 2\]\) is not a number"):
         AggregationConfig(max_keys=np.array([1, 2]))
     assert Rounds(seed=np.int64(3)).machines == {}

@@ -440,7 +440,7 @@ def test_nonsense_in_answers_is_borne() -> None:
     ],
 )
 def test_knobs_that_make_no_sense_are_refused(knobs: dict[str, float]) -> None:
-    with pytest.raises(ConfigurationError, match="blackboard"):
+    with pytest.raises(ConfigurationError, match=r"(?i)blackboard"):
         BlackboardConfig(**knobs)  # type: ignore[arg-type]
 
 

@@ -101,7 +101,7 @@ async def test_the_configuration_can_be_seen_alone(tmp_path: Path) -> None:
     ("words", "status", "told"),
     [
         (("--port", "65536"), 2, "'65536' is not a port"),
-        (("--max-payload", "1"), 1, "error: ConfigurationError: max_payload is 1; it must be 1 KiB to 64 MiB"),
+        (("--max-payload", "1"), 1, "error: ConfigurationError: ServerOptions: max_payload=1 is too small"),
         (
             ("--sync-interval", "soon"),
             2,

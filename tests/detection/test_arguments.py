@@ -44,5 +44,5 @@ def test_settings() -> None:
     assert (type(config.scores), type(config.reproduce_s)) == (int, float)
     assert type(VerdictConfig(faulty=np.int64(1)).quorum) is int
     assert type(WatchConfig(least=np.array(4)).least) is int
-    with pytest.raises(ConfigurationError, match="WatchConfig: ratio='3': use a number"):
+    with pytest.raises(ConfigurationError, match="WatchConfig: ratio='3' is not a number"):
         WatchConfig(ratio="3")  # type: ignore[arg-type]

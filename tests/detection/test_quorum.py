@@ -349,7 +349,7 @@ def test_a_newcomer_catches_up_with_the_round_of_the_other_nodes() -> None:
 
 
 def test_knobs_that_would_let_one_decide_are_refused() -> None:
-    with pytest.raises(ConfigurationError, match="a single node"):
+    with pytest.raises(ConfigurationError, match="faulty=0 is too small"):
         VerdictConfig(faulty=0)
     with pytest.raises(ConfigurationError, match="max_cases"):
         VerdictConfig(faulty=3, author_cases=16, max_cases=48)

@@ -286,7 +286,7 @@ def test_accuse_names_the_remedy_for_each_mistake():
     ("mistake", "remedy"),
     [
         (lambda: Healing("fast"), "'local', 'lan' or 'wan'"),
-        (lambda: Healing(faulty=0), "integer of at least 1"),
+        (lambda: Healing(faulty=0), "whole number, at least 1"),
         (lambda: Healing(policy=Policy), r"such as Policy\(\)"),
         (lambda: Healing(reproducers=[Confirms()]), "takes a dictionary"),
         (lambda: Healing(reproducers={"lying": Confirms}), "Pass an instance"),

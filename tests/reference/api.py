@@ -15,6 +15,9 @@ from typing import Any
 
 import griffe
 
+from agentbus._validation import numeric_settings, setting_rule
+from tests.settings_classes import is_settings_class
+
 from .markdown import cell, code, table, text
 
 ROOT = Path(__file__).parents[2]
@@ -22,13 +25,14 @@ UNITS = {"_s": "s", "_ms": "ms", "_us": "us", "bytes": "bytes", "per_s": "1/s"}
 """What a name ends with, and the unit that it says."""
 MIB, KIB = 1 << 20, 1 << 10
 LATE = re.compile(r"\bupward\.")
+LIMITED = re.compile(r"^Annotated\[((?:int|float)(?: \| None)?), .*\]$")
 BEHAVIORS = ("on", "rpc", "every", "on_start", "on_stop", "lifespan")
 JOINED = frozenset({"Speaker"})
 """Classes that are shown with what they inherit."""
 INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")
 """Only agentbus itself can pass an argument of these types, so the reference omits such arguments."""
 STARS = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "**"}
-COLUMNS = ("type", "default", "unit", "meaning")
+COLUMNS = ("type", "default", "unit", "allowed", "meaning")
 
 
 class Unclear(Exception):
@@ -146,6 +150,12 @@ def factories(running: Any) -> dict[str, Any]:
     return {field.name: field.default_factory() for field in fields if callable(field.default_factory)}
 
 
+def allowed_values(running: Any) -> dict[str, str]:
+    """Describe the values that each numeric field of a settings class accepts."""
+    names = numeric_settings(running) if is_settings_class(running) else ()
+    return {name: str(setting_rule(running, name)).removeprefix("a ") for name, _ in names}
+
+
 def described(items: Any) -> dict[str, str]:
     """What a docstring says of each name; ``first, last: ...`` is said of both."""
     found: dict[str, str] = {}
@@ -159,7 +169,7 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
     """The table of arguments, or of a record's fields; empty when the docstring explains none."""
     is_record = dataclasses.is_dataclass(running) or hasattr(running, "_fields")
     explained = described(read.get("parameters") or (read.get("attributes", ()) if is_record else ()))
-    known, made = parameters(running), factories(running)
+    known, made, allowed = parameters(running), factories(running), allowed_values(running)
     if known and "parameters" in read and (wrong := sorted(explained.keys() - known.keys())):
         raise Unclear(f"{running.__module__}.{running.__qualname__} has no argument {', '.join(wrong)}")
     known = {name: parameter for name, parameter in known.items() if not _is_internal(parameter)}
@@ -169,6 +179,7 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
             code(_type(parameter.annotation)),
             code(shown(made.get(name, parameter.default), name)),
             unit(name),
+            allowed.get(name, ""),
             text(explained.get(name, "")),
         )
         for name, parameter in known.items()
@@ -183,11 +194,12 @@ def _is_internal(parameter: inspect.Parameter) -> bool:
 
 
 def _type(annotation: Any) -> str:
-    """A type as it is written in the code, without `agentbus._upward`."""
+    """A type as it is written in the code, without `agentbus._upward` and the limits of a setting."""
     if annotation is inspect.Parameter.empty:
         return ""
     annotation = getattr(annotation, "__forward_arg__", annotation)  # of a named tuple
-    return LATE.sub("", annotation if isinstance(annotation, str) else inspect.formatannotation(annotation))
+    source = annotation if isinstance(annotation, str) else inspect.formatannotation(annotation)
+    return LATE.sub("", LIMITED.sub(r"\1", source))
 
 
 def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:

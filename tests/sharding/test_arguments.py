@@ -55,5 +55,5 @@ def test_a_step_that_returns_an_array_is_told_how_to_convert_it() -> None:
 def test_settings() -> None:
     config = replace(ShardConfig(), liars=np.int64(2), segment_inputs=np.float64(9), report_s=np.float32(1.0))
     assert [type(each) for each in (config.liars, config.segment_inputs, config.report_s)] == [int, int, float]
-    with pytest.raises(ConfigurationError, match="ShardJob: shards='4': use a number"):
+    with pytest.raises(ConfigurationError, match="ShardJob: shards='4' is not a number"):
         ShardJob(name="job", shards="4")  # type: ignore[arg-type]

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Annotated
 
-from ..._validation import settle_numbers
+from ..._validation import THRESHOLD, Above, AtLeast, check_settings
 from ...errors import ConfigurationError
 
 
@@ -15,7 +16,7 @@ class VerdictConfig:
     Attributes:
         faulty: the number of nodes that may lie at the same time, called f below. A verdict needs f + 1 witnesses, so
             that at least one witness is honest. To guarantee f + 1 honest witnesses, the fleet needs at least 2 f + 1
-            nodes, including the node of the accused agent.
+            nodes, including the node of the accused agent. With f = 0, a single node could convict an agent.
         max_false: the number of false accusations after which the accuser is convicted. An accusation is false if f + 1
             other nodes deny it.
         case_s: seconds until an undecided case expires. A new accusation can reopen it.
@@ -38,28 +39,21 @@ class VerdictConfig:
         max_convicted: the maximum number of remembered verdicts. The oldest are forgotten.
     """
 
-    faulty: int = 1
-    max_false: int = 3
-    case_s: float = 10.0
-    memory_s: float = 60.0
-    again_s: float = 0.2
-    slow_again_s: float = 1.0
-    retry_s: float = 0.25
-    tries: int = 4
-    patience_s: float = 2.0
-    author_cases: int = 16
-    max_cases: int = 1024
-    max_convicted: int = 1024
+    faulty: Annotated[int, AtLeast(1), THRESHOLD] = 1
+    max_false: Annotated[int, AtLeast(1)] = 3
+    case_s: Annotated[float, Above(0)] = 10.0
+    memory_s: Annotated[float, Above(0)] = 60.0
+    again_s: Annotated[float, Above(0)] = 0.2
+    slow_again_s: Annotated[float, Above(0)] = 1.0
+    retry_s: Annotated[float, Above(0)] = 0.25
+    tries: Annotated[int, AtLeast(1), THRESHOLD] = 4
+    patience_s: Annotated[float, Above(0)] = 2.0
+    author_cases: Annotated[int, AtLeast(1), THRESHOLD] = 16
+    max_cases: Annotated[int, THRESHOLD] = 1024
+    max_convicted: Annotated[int, AtLeast(1), THRESHOLD] = 1024
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        times = (self.case_s, self.memory_s, self.again_s, self.slow_again_s, self.retry_s, self.patience_s)
-        if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s must be a number of seconds above 0")
-        if self.faulty < 1:
-            raise ConfigurationError(f"faulty={self.faulty}: use at least 1, or a single node could convict an agent")
-        if min(self.max_false, self.tries, self.author_cases, self.max_convicted) < 1:
-            raise ConfigurationError(f"{self}: max_false, tries, author_cases and max_convicted must be at least 1")
+        check_settings(self)
         if self.max_cases <= self.faulty * self.author_cases:
             raise ConfigurationError(
                 f"max_cases={self.max_cases}: use more than faulty * author_cases = "

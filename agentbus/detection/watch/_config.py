@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Annotated
 
-from ..._validation import settle_numbers
+from ..._validation import OR_INFINITY, THRESHOLD, Above, AtLeast, Below, check_settings
 from ...errors import ConfigurationError
 
 
@@ -63,40 +64,33 @@ class WatchConfig:
             combination of an agent and a measured quantity.
     """
 
-    report_s: float = 0.5
-    probe_s: float = 0.25
-    fanout: int = 0
-    monitors: int = 0
-    deviations: float = 6.0
-    ratio: float = 3.0
+    report_s: Annotated[float, Above(0)] = 0.5
+    probe_s: Annotated[float, Above(0)] = 0.25
+    fanout: Annotated[int, OR_INFINITY] = 0
+    monitors: Annotated[int, AtLeast(0)] = 0
+    deviations: Annotated[float, Above(0)] = 6.0
+    ratio: Annotated[float, Above(1)] = 3.0
     z: float = 4.0
-    alpha: float = 0.1
-    warm: int = 8
-    least: int = 4
-    persist_s: float = 1.5
-    load_patience: float = 1.0
-    silent_s: float = 10.0
-    stale_s: float = 6.0
-    lag_s: float = 0.5
+    alpha: Annotated[float, Above(0), Below(1)] = 0.1
+    warm: Annotated[int, THRESHOLD] = 8
+    least: Annotated[int, AtLeast(3), THRESHOLD] = 4
+    persist_s: Annotated[float, Above(0)] = 1.5
+    load_patience: Annotated[float, AtLeast(1)] = 1.0
+    silent_s: Annotated[float, Above(0)] = 10.0
+    stale_s: Annotated[float, Above(0)] = 6.0
+    lag_s: Annotated[float, Above(0)] = 0.5
     latency_floor_s: float = 0.05
     error_floor: float = 0.05
-    queue_floor: int = 64
-    max_values: int = 16384
+    queue_floor: Annotated[int, THRESHOLD] = 64
+    max_values: Annotated[int, THRESHOLD] = 16384
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        times = (self.report_s, self.probe_s, self.persist_s, self.silent_s, self.stale_s, self.lag_s)
-        if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s must be a number of seconds above 0")
+        check_settings(self)
         if self.stale_s < 2 * self.report_s:
             raise ConfigurationError(
                 f"stale_s={self.stale_s}: use at least two reports, {2 * self.report_s}, or every value will be stale"
             )
-        if self.monitors < 0 or 0 < self.monitors < self.least:
+        if 0 < self.monitors < self.least:
             raise ConfigurationError(
                 f"monitors={self.monitors} is too small. Use at least {self.least}, or 0 for all nodes."
             )
-        if self.load_patience < 1.0:
-            raise ConfigurationError(f"load_patience={self.load_patience} is too small. Use 1 or more.")
-        if self.ratio <= 1.0 or self.deviations <= 0 or not 0.0 < self.alpha < 1.0 or self.least < 3:
-            raise ConfigurationError(f"{self}: ratio > 1, deviations > 0, 0 < alpha < 1, least >= 3")

@@ -11,9 +11,19 @@ import re
 from dataclasses import dataclass, field
 from enum import Enum
 from math import isfinite
+from typing import Annotated
 
-from ..._validation import is_time, real, settle_numbers, settle_whole, shown
-from ...errors import ConfigurationError
+from ..._validation import (
+    THRESHOLD,
+    Above,
+    AtLeast,
+    AtMost,
+    check_settings,
+    is_time,
+    real,
+    settle_whole,
+    shown,
+)
 from ...storage.leases._model import LeaseConfig
 from ...transports._stream_specs import MAX_BATCH, REPLICAS, default
 from .._model import Reason, Refusal, wrong_amount
@@ -51,22 +61,16 @@ class EscrowConfig:
             `agentbus.membership` reports that it has failed.
     """
 
-    batch: int = MAX_BATCH
-    waiting: int = 10_000
-    remember: int = 50_000
-    commit_s: float = 5.0
+    batch: Annotated[int, AtLeast(RECORDS + 1), AtMost(MAX_BATCH)] = MAX_BATCH
+    waiting: Annotated[int, AtLeast(1), THRESHOLD] = 10_000
+    remember: Annotated[int, AtLeast(1), THRESHOLD] = 50_000
+    commit_s: Annotated[float, Above(0)] = 5.0
     replicas: int = REPLICAS
-    max_bytes: int = default(256 << 20)
+    max_bytes: Annotated[int, THRESHOLD] = default(256 << 20)
     leases: LeaseConfig = field(default_factory=lambda: LeaseConfig(poll_s=0.25))
 
     def __post_init__(self) -> None:
-        settle_numbers(self)
-        if not RECORDS < self.batch <= MAX_BATCH:
-            raise ConfigurationError(f"batch={self.batch} is out of range. Use {RECORDS + 1} to {MAX_BATCH}")
-        if min(self.waiting, self.remember) < 1:
-            raise ConfigurationError(f"{self}: waiting and remember must be at least 1")
-        if self.commit_s <= 0:
-            raise ConfigurationError(f"commit_s={self.commit_s} is invalid. Use seconds above 0")
+        check_settings(self)
 
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,128}", re.ASCII)

@@ -17,9 +17,10 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
+from typing import Annotated
 
+from ..._validation import FINITE, THRESHOLD, Above, AtLeast, check_settings
 from ...approvals import names_of
-from ...errors import ConfigurationError
 from ._model import (
     Agreed,
     Answered,
@@ -52,24 +53,15 @@ class ApprovalsConfig:
         skew_s: Seconds by which a person's clock may be ahead or behind.
     """
 
-    wait_s: float = 300.0
-    keep_s: float = 86_400.0
-    pending: int = 1024
-    pending_each: int = 128
-    remembered: int = 1024
-    skew_s: float = 60.0
+    wait_s: Annotated[float, Above(0), FINITE] = 300.0
+    keep_s: Annotated[float, AtLeast(1), FINITE] = 86_400.0
+    pending: Annotated[int, AtLeast(1), THRESHOLD] = 1024
+    pending_each: Annotated[int, AtLeast(1), THRESHOLD] = 128
+    remembered: Annotated[int, AtLeast(1)] = 1024
+    skew_s: Annotated[float, Above(0), FINITE] = 60.0
 
     def __post_init__(self) -> None:
-        for name in ("wait_s", "skew_s"):
-            value = getattr(self, name)
-            if not 0 < value < float("inf"):
-                raise ConfigurationError(f"approvals: {name}={value!r}: use a number of seconds above 0")
-        if not 1 <= self.keep_s < float("inf"):
-            raise ConfigurationError(f"approvals: keep_s={self.keep_s!r}: use a number of seconds from 1")
-        for name in ("pending", "pending_each", "remembered"):
-            value = getattr(self, name)
-            if value < 1:
-                raise ConfigurationError(f"approvals: {name}={value!r}: use a whole number from 1")
+        check_settings(self)
 
 
 class PendingApprovals:

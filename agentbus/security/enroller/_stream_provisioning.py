@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import fields
-from typing import Any, cast
+from typing import Any, cast, get_type_hints
 
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, StorageFailed, Unauthorized
@@ -89,10 +88,7 @@ def is_hub(ctx: Context, state: RealmState) -> bool:
 
 def _limits_of(given: object) -> StreamLimits:
     """Convert a mapping, as ``agentbus run --set`` passes it. Raises `ConfigurationError`."""
-    kinds = {
-        each.name: {"int": (int,), "float": (int, float), "bool": (bool,)}[str(each.type)]
-        for each in fields(StreamLimits)
-    }
+    kinds = {name: (int, float) if kind is float else (kind,) for name, kind in get_type_hints(StreamLimits).items()}
     if isinstance(given, Mapping):
         values = cast("Mapping[str, Any]", given)
         if all(type(value) in kinds.get(name, ()) for name, value in values.items()):

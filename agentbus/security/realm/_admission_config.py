@@ -14,8 +14,9 @@ import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
+from ..._validation import FINITE, AtLeast, check_settings
 from ...errors import ConfigurationError
 from .._credentials import read_secret, write_secret
 
@@ -51,9 +52,10 @@ class AdmissionConfig:
 
     admit: tuple[str, ...] = (JOIN_KEY,)
     quota: str = ""
-    probation_s: float = 0.0
+    probation_s: Annotated[float, AtLeast(0), FINITE] = 0.0
 
     def __post_init__(self) -> None:
+        check_settings(self)
         for form in self.admit:
             if not _FORM.fullmatch(form):
                 raise ConfigurationError(
@@ -69,8 +71,6 @@ class AdmissionConfig:
             raise ConfigurationError(
                 f"{self.quota!r} is not a quota. Use N/SECONDS or N/SECONDS:no-vote, for example 5/86400."
             )
-        if not 0 <= self.probation_s < float("inf"):
-            raise ConfigurationError(f"a probation of {self.probation_s!r} s: use 0 or more")
 
     def number(self, form: str) -> int:
         """Return the number in a rule such as ``quorum:2``, or 0 if the rule is absent."""

@@ -17,8 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from math import floor, inf, log
+from math import floor, log
+from typing import Annotated
 
+from ..._validation import FINITE, THRESHOLD, Above, AtLeast, AtMost, Below, check_settings
 from ...errors import ConfigurationError
 from ._model import BROKEN, FLOOD, FORGED, INVALID, KEPT, KINDS, Departed, Did, Event, Introduced, Level, Moved
 
@@ -40,21 +42,16 @@ class Parameter:
         power: The exponent, 1 or 2. With 2, each further occurrence changes the score more than the previous one.
     """
 
-    weight: float
-    lifetime_s: float
-    cap: float
-    free: float = 0.0
-    power: int = 1
+    weight: Annotated[float, FINITE]
+    lifetime_s: Annotated[float, Above(0), FINITE]
+    cap: Annotated[float, Above(0), FINITE]
+    free: Annotated[float, AtLeast(0), FINITE] = 0.0
+    power: Annotated[int, AtLeast(1), AtMost(2)] = 1
 
     def __post_init__(self) -> None:
-        if not 0 < self.lifetime_s < inf:
-            raise ConfigurationError(f"lifetime_s={self.lifetime_s!r}: use a number of seconds above 0")
-        if not 0 <= self.free < self.cap < inf:
-            raise ConfigurationError(f"cap={self.cap!r}, free={self.free!r}: use 0 <= free < cap")
-        if self.power not in (1, 2) or not abs(self.weight) < inf:
-            raise ConfigurationError(
-                f"weight={self.weight!r}, power={self.power!r}: use a finite weight, and a power of 1 or 2"
-            )
+        check_settings(self)
+        if self.free >= self.cap:
+            raise ConfigurationError(f"Parameter: free={self.free} is too large. Use less than cap={self.cap}.")
 
     def adds(self, count: float) -> float:
         """The amount that a count adds to the score."""
@@ -112,32 +109,31 @@ class ScoreConfig:
     flood: Parameter = Parameter(weight=-0.04, lifetime_s=600.0, cap=100.0, free=10.0, power=2)
     forged: Parameter = Parameter(weight=-1.0, lifetime_s=60.0, cap=5.0)
     siblings: Parameter = Parameter(weight=0.0, lifetime_s=1.0, cap=32.0, free=8.0, power=2)
-    kept_cap: float = 20.0
+    kept_cap: Annotated[float, AtLeast(0)] = 20.0
     topics: Mapping[str, float] = field(default_factory=dict[str, float])
-    decay_interval_s: float = 1.0
-    decay_to_zero: float = 0.01
-    gossip: float = -10.0
-    publish: float = -50.0
-    graylist: float = -100.0
-    max_keys: int = 4096
+    decay_interval_s: Annotated[float, Above(0), FINITE] = 1.0
+    decay_to_zero: Annotated[float, Above(0), Below(1)] = 0.01
+    gossip: Annotated[float, AtMost(0)] = -10.0
+    publish: Annotated[float, AtMost(0)] = -50.0
+    graylist: Annotated[float, AtMost(0)] = -100.0
+    max_keys: Annotated[int, AtLeast(4), THRESHOLD] = 4096
 
     def __post_init__(self) -> None:
+        check_settings(self)
         bad = (self.broken, self.invalid, self.flood, self.forged, self.siblings)
         if self.kept.weight < 0 or any(parameter.weight > 0 for parameter in bad):
             raise ConfigurationError(
                 "the weight of kept must be 0 or more. "
                 "The weights of broken, invalid, flood, forged and siblings must be 0 or less."
             )
-        if not self.graylist <= self.publish <= self.gossip <= 0 <= self.kept_cap:
-            raise ConfigurationError("the thresholds must satisfy graylist <= publish <= gossip <= 0 <= kept_cap")
+        if not self.graylist <= self.publish <= self.gossip:
+            raise ConfigurationError("the thresholds must satisfy graylist <= publish <= gossip")
         if self.forged.most < self.gossip:
             raise ConfigurationError(
                 f"forged frames could take away a node's vote: forged adds {self.forged.most:g} at its cap; "
                 f"keep that above gossip={self.gossip:g}"
             )
-        if not (0 < self.decay_interval_s < inf and 0 < self.decay_to_zero < 1 and self.max_keys >= 4):
-            raise ConfigurationError("use decay_interval_s > 0, 0 < decay_to_zero < 1, max_keys >= 4")
-        if any(weight < 0 for weight in self.topics.values()):
+        if not all(weight >= 0 for weight in self.topics.values()):
             raise ConfigurationError(f"topics={dict(self.topics)}: use weights of 0 or more")
 
     def decay(self, parameter: Parameter) -> float:

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Annotated
 
-from ...errors import ConfigurationError
+from ..._validation import FINITE, THRESHOLD, Above, AtLeast, check_settings
 from ._model import Asked, Effect, Epoch, Hand, Learned, LeftOut, Members, Refusal, Tick, Why
 
 
@@ -27,21 +28,14 @@ class GroupConfig:
             the key of the announced epoch then requests it.
     """
 
-    keep_s: float = 30.0
-    kept: int = 8
-    members: int = 1024
-    ask_s: float = 1.0
-    tell_s: float = 5.0
+    keep_s: Annotated[float, Above(0), FINITE] = 30.0
+    kept: Annotated[int, AtLeast(1), THRESHOLD] = 8
+    members: Annotated[int, AtLeast(1), THRESHOLD] = 1024
+    ask_s: Annotated[float, Above(0), FINITE] = 1.0
+    tell_s: Annotated[float, Above(0), FINITE] = 5.0
 
     def __post_init__(self) -> None:
-        for name in ("keep_s", "ask_s", "tell_s"):
-            value = getattr(self, name)
-            if not 0 < value < float("inf"):
-                raise ConfigurationError(f"sealing: {name}={value!r}: use a number of seconds above 0")
-        for name in ("kept", "members"):
-            value = getattr(self, name)
-            if value < 1:
-                raise ConfigurationError(f"sealing: {name}={value!r}: use a whole number from 1")
+        check_settings(self)
 
 
 class GroupKeys:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
+from typing import Annotated
 
 from ..._subjects import worker_number
-from ..._validation import check_duration
+from ..._validation import DURATION, FINITE, Above, AtLeast, check_settings
 from ...errors import ConfigurationError
 
 LONGEST_ELECTION_S = 10.0
@@ -32,19 +33,16 @@ class LeaseConfig:
             garbage collection. It must be a whole number above `stale_s`.
     """
 
-    renew_s: float = 3.0
-    poll_s: float = 1.0
-    stale_s: float = 15.0
-    gap_s: float = 0.0
-    retry_s: float = 0.5
-    ask_s: float = 2.0
-    ttl_s: float | None = None
+    renew_s: Annotated[float, Above(0), DURATION] = 3.0
+    poll_s: Annotated[float, Above(0), DURATION] = 1.0
+    stale_s: Annotated[float, DURATION] = 15.0
+    gap_s: Annotated[float, AtLeast(0), DURATION] = 0.0
+    retry_s: Annotated[float, Above(0), DURATION] = 0.5
+    ask_s: Annotated[float, Above(0), DURATION] = 2.0
+    ttl_s: Annotated[float | None, FINITE, DURATION] = None
 
     def __post_init__(self) -> None:
-        for field in fields(self):
-            check_duration(field.name, getattr(self, field.name) or 0.0)
-        if min(self.renew_s, self.poll_s, self.retry_s, self.ask_s) <= 0:
-            raise ConfigurationError(f"{self}: renew_s, poll_s, retry_s and ask_s must be above 0")
+        check_settings(self, may_be_none=("gap_s",))
         if self.stale_s <= LONGEST_ELECTION_S + self.renew_s:
             raise ConfigurationError(
                 f"stale_s={self.stale_s} is so short that a live holder can lose its lease. Use more than the "

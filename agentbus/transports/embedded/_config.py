@@ -16,8 +16,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Annotated
 from urllib.parse import unquote, urlsplit
 
+from agentbus._validation import AtLeast, AtMost, check_settings
 from agentbus.errors import ConfigurationError, UnknownScheme
 from agentbus.transports.embedded._server_guardian import LOG, RUN_CONFIG
 from agentbus.transports.embedded._websocket_config import websocket
@@ -47,28 +49,21 @@ class ServerOptions:
         ConfigurationError: A value is out of range.
     """
 
-    max_payload: int = 1 << 20
+    max_payload: Annotated[int, AtLeast(1 << 10), AtMost(1 << 26)] = 1 << 20
     sync_interval: str | None = None
-    max_memory_bytes: int | None = None
-    max_store_bytes: int | None = None
-    monitor_port: int | None = None
-    log_bytes: int = 1 << 20
-    websocket_port: int | None = None
+    max_memory_bytes: Annotated[int | None, AtLeast(1 << 10)] = None
+    max_store_bytes: Annotated[int | None, AtLeast(1 << 10)] = None
+    monitor_port: Annotated[int | None, AtLeast(1), AtMost(65_535)] = None
+    log_bytes: Annotated[int, AtLeast(1 << 10)] = 1 << 20
+    websocket_port: Annotated[int | None, AtLeast(1), AtMost(65_535)] = None
     websocket_origins: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        if not 1 << 10 <= self.max_payload <= 1 << 26:
-            raise ConfigurationError(f"max_payload is {self.max_payload}; it must be 1 KiB to 64 MiB")
+        check_settings(self)
         if self.sync_interval is not None and not _SYNC.fullmatch(self.sync_interval):
             raise ConfigurationError(
                 f"sync_interval is {self.sync_interval!r}; write 'always' or a duration such as '10s'"
             )
-        if self.monitor_port is not None and not 0 < self.monitor_port < 1 << 16:
-            raise ConfigurationError(f"monitor_port is {self.monitor_port}; it must be 1 to 65535")
-        for name in ("max_memory_bytes", "max_store_bytes", "log_bytes"):
-            value: int | None = getattr(self, name)
-            if value is not None and value < 1 << 10:
-                raise ConfigurationError(f"{name} is {value}; it must be at least 1 KiB")
         if self.websocket_port is not None:
             websocket(self.websocket_port, self.websocket_origins)
 

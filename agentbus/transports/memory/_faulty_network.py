@@ -20,7 +20,9 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import count
 from random import Random
+from typing import Annotated
 
+from ..._validation import AtLeast, AtMost, check_settings
 from ...errors import ConfigurationError
 from ._connection import BROKER, MemoryConnection, Observer
 
@@ -43,17 +45,15 @@ class LinkFaults:
     """
 
     delay_s: tuple[float, float] = (0.0, 0.0)
-    loss: float = 0.0
-    duplicate: float = 0.0
-    reorder: float = 0.0
+    loss: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
+    duplicate: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
+    reorder: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
 
     def __post_init__(self) -> None:
+        check_settings(self)
         low, high = self.delay_s
         if not 0.0 <= low <= high:
             raise ConfigurationError(f"delay_s={self.delay_s}: write (minimum, maximum) in seconds, both at least 0")
-        for name in ("loss", "duplicate", "reorder"):
-            if not 0.0 <= getattr(self, name) <= 1.0:
-                raise ConfigurationError(f"{name}={getattr(self, name)}: write a probability from 0 to 1")
 
 
 NO_FAULTS = LinkFaults()

@@ -12,8 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
+from typing import Annotated
 
 from ..._subjects import matches
+from ..._validation import AtLeast, AtMost, check_settings
 from ...errors import ConfigurationError, NotConnected
 from ._stream import AppendRequest
 
@@ -29,18 +31,16 @@ class Undecided(NotConnected):
 class StorageFaults:
     """The arguments of `MemoryBroker.storage_faults`. Raises `ConfigurationError`."""
 
-    late_write: float = 0.0
-    undecided: float = 0.0
-    stale_read: float = 0.0
+    late_write: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
+    undecided: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
+    stale_read: Annotated[float, AtLeast(0), AtMost(1)] = 0.0
     delay_s: tuple[float, float] = (1.0, 45.0)
 
     def __post_init__(self) -> None:
+        check_settings(self)
         low, high = self.delay_s
         if not 0.0 <= low <= high:
             raise ConfigurationError(f"delay_s={self.delay_s} is invalid. Write (minimum, maximum) in seconds.")
-        for name in ("late_write", "undecided", "stale_read"):
-            if not 0.0 <= getattr(self, name) <= 1.0:
-                raise ConfigurationError(f"{name}={getattr(self, name)} is invalid. Write a probability from 0 to 1.")
 
 
 class FaultyStorage:
