@@ -17,6 +17,8 @@ Names are imported on first use, so that ``agentbus --help`` does not have to lo
 
 from __future__ import annotations
 
+from ._version import __version__ as __version__
+
 TYPE_CHECKING = False  # importing `typing` would double the import time of `--help`
 if TYPE_CHECKING:
     from .agents._agent import Agent
@@ -95,8 +97,6 @@ __all__ = [
     "second_price",
     "to_dict",
 ]
-
-__version__ = "0.2.0"
 
 if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every name
     import sys

@@ -24,7 +24,7 @@ from mcp.server.context import ServerRequestContext
 from mcp.shared.exceptions import MCPError
 from referencing import Registry
 
-from .. import __version__
+from .._version import __version__
 from ..conversations import Ask, Part
 from ..conversations.tools._codec import CallTool, ToolResult, structured_content
 from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch

@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
-from .. import __version__
+from .._version import __version__
 from ..errors import AgentBusError, HandlerFailed, SchemaMismatch
 from ._calls import Call
 from ._frontend import Frontend, caller_of, client_of, trace_of

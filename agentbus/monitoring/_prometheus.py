@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from .. import __version__
 from .._subjects import node_of
+from .._version import __version__
 from ..agents._agent import default_name
 from ..observability._counters import TIME_BOUNDS_S, TimeHistogram
 from ..runtime._durable_worker import TURNS_OF, DurableWorker

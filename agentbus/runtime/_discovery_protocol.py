@@ -15,8 +15,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from .. import __version__
 from .._subjects import Subjects
+from .._version import __version__
 from ..agents._behavior_specs import Behaviors, OnSpec
 from ..messaging._serialization import full_name
 from ..observability._counters import AgentStatistics, Counters
