@@ -63,11 +63,12 @@ cli.commands: approve audit budget call content dead demo demo_heal demo_learn d
     members new proto ps realm run server session tap why
 cli.content>cli.commands._content: adding=_add cars=_car_archives getting=_get keeping=_pins_and_gc origins=_provenance
     progress serving=_serve store=_local_store
-content: adding=_add car carrying=_large_messages cid dag=_dag_pb door=_lazy_backend expiry=_access_checks
+content: adding=_add car carrying=_large_messages cid dag=_dag_pb expiry=_access_checks
     files=_file_dag folders=_folder_dag getting=_block_loader groups=_group_key_handling hashing=_file_hashing
     kept=_large_durable_events listing=_folder_listing own_thread=_add reader=_file_reader saving=_save_to_disk
     sealed=_encrypted_files service=_public_api settings=_store_location_and_limit stating=_provenance_signing
     station=_node_backend
+content>runtime: door=_content_listener
 content.gateway: answers=_response asked=_request_parsing blocks=_path_resolution connections=_server server
 content.provenance: claims=_signed_statements drawing=_lineage_output envelope=_dsse_envelope lineage
     statement=_in_toto_statement
@@ -272,9 +273,10 @@ content._file_dag: Part=FilePart
 content._group_key_handling: Keys=GroupKeyring Lock=KeyBlock
 content._large_durable_events: KeptContent=DurablePayloadStore
 content._large_messages: ContentCarrier=LargeMessageStore
-content._lazy_backend: Door=LazyContentService
 content._node_backend: Station=ContentBackend
 content._provenance_signing: Attester=StatementSigner Attesting=AttestingGuard
+content._store_location_and_limit: FOLDER=_state_folders.CONTENT_VARIABLE REPLICATED=_state_folders.REPLICATED
+    content_folder=_state_folders.content_folder
 content.gateway._path_resolution: Found=ResolvedPath
 content.gateway._request_parsing: Asked=GatewayRequest Declined=GatewayRefusal
 content.gateway._response: Answer=GatewayResponse
@@ -457,6 +459,7 @@ runtime._behavior_worker: EventWorker=runtime._event_worker.EventWorker Host=age
     settle=runtime._task_errors.settle
 runtime._bidder: Bidding=agents._agent_and_node_views.AgentView
 runtime._causality_queries: Explainer=CauseResponder
+runtime._content_listener: Door=LazyContentService
 runtime._discovery_service: Presence=DiscoveryService RollCall=DiscoveryResponder
 runtime._dispatcher: Intake=Dispatcher Listening=agents._agent_and_node_views.AgentView
     Realm=agents._agent_and_node_views.NodeView

@@ -1,8 +1,9 @@
 """Typed access from lower layers to names in higher layers.
 
-`Context`, `Node` and `@rpc` offer sessions, tools, durable turns and locks. The packages that implement these features
-are built on the core, so the core cannot import them. It imports this module instead, which imports each name on first
-use. Type checkers see ordinary imports, and `typing.get_type_hints` can resolve annotations that use these names.
+`Context`, `Node` and `@rpc` offer content, sessions, tools, durable turns and locks. The packages that implement these
+features are built on the core, so the core cannot import them. It imports this module instead, which imports each name
+on first use. Type checkers see ordinary imports, and `typing.get_type_hints` can resolve annotations that use these
+names.
 
 To add a name, list it both in `_EXPORTS` and under `TYPE_CHECKING`. A test compares the two lists.
 """
@@ -19,6 +20,9 @@ from .errors import ConfigurationError
 _EXPORTS = {
     # Features of higher layers.
     "agentbus._healing_services": ("healing_services",),
+    "agentbus.content._large_messages": ("LargeMessageStore",),
+    "agentbus.content._node_backend": ("ContentBackend",),
+    "agentbus.content._public_api": ("Content",),
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.detection._accusation_checks": ("Reproducer",),
@@ -47,6 +51,9 @@ if TYPE_CHECKING:
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._handler_context import Context as Context
     from .agents._middleware import Middleware as Middleware
+    from .content._large_messages import LargeMessageStore as LargeMessageStore
+    from .content._node_backend import ContentBackend as ContentBackend
+    from .content._public_api import Content as Content
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
     from .conversations.sessions import session as session

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from .._subjects import Subjects
     from ..approvals import ApprovalDesk
-    from ..content._lazy_backend import LazyContentService
     from ..content._public_api import Content
     from ..errors import AgentStopped, Busy
     from ..messaging._durable_stream_monitor import StreamMonitor
@@ -23,6 +22,7 @@ if TYPE_CHECKING:
     from ..observability._counters import ActivityTracker, NodeStatistics
     from ..peers import Electorate, PeerView
     from ..runtime._behavior_worker import BehaviorWorker
+    from ..runtime._content_listener import LazyContentService
     from ..runtime._failure_reports import FailureReporter
     from ..runtime._shared_subscriptions import SharedSubscriptions
     from ..runtime._unsaved_events import UnsavedEvents

@@ -14,7 +14,6 @@ from .. import _upward as upward
 from ..bidding._awarded_jobs import ActiveContract, Contract
 from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
-from ..content._public_api import Content
 from ..messaging._bus import Bus
 from ..messaging._inbound_message import Inbound, is_traceparent
 from ..messaging._sending_port import Port
@@ -329,7 +328,7 @@ class Context(Speaker):
         return self._host.port.bus.hand_sealed_to(take)
 
     @property
-    def content(self) -> Content:
+    def content(self) -> upward.Content:
         """The content store, for data of any size that is addressed by its hash. See `agentbus.content.Content`."""
         return self._host.content
 

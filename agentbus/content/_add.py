@@ -15,6 +15,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Self, TypeVar
 
+from .._state_folders import REPLICATED
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound
 from ._cid import RAW, Buffer, Cid
 from ._dag_pb import DagLink, links
@@ -22,7 +23,6 @@ from ._encrypted_files import KEY_BYTES, SealedBuilder, Sealer
 from ._file_dag import FileBuilder
 from ._file_hashing import add_folder, add_path, check_unchanged, file_status
 from ._group_key_handling import Hosted, sealer_for
-from ._store_location_and_limit import REPLICATED
 from ._symlinks import Selection
 from .store import BlockStore, Tree
 

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from .._state_folders import content_folder
 from .._subjects import check_name
 from ..errors import Closed, ConfigurationError, ContentInvalid, SubjectError
 from ..messaging._bus import Bus
@@ -16,7 +17,7 @@ from ..messaging._sending_port import Port
 from ..observability._loggers import get_logger
 from ._access_checks import living
 from ._group_key_handling import Hosted
-from ._store_location_and_limit import content_folder, content_limit
+from ._store_location_and_limit import content_limit
 from .replicas import Replicas
 from .store import BlockStore, Tree
 from .transfer import Exchange

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from .._state_folders import content_folder
 from ..errors import Closed, ContentFailed, ContentInvalid
 from ._add import in_own_thread
 from ._atomic_file_writes import (
@@ -37,7 +38,6 @@ from ._dag_pb import DagLink, NodeKind, read_node
 from ._encrypted_files import SealedWalk
 from ._file_dag import FileWalk
 from ._folder_dag import FolderWalk
-from ._store_location_and_limit import content_folder
 from ._symlinks import leads_out, link_target
 
 Get = Callable[[Cid], Buffer]

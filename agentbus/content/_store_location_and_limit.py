@@ -1,4 +1,4 @@
-"""The location and the size limit of the user's content store."""
+"""The size limit of the user's content store."""
 
 from __future__ import annotations
 
@@ -9,21 +9,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ..errors import ConfigurationError
-from ..transports.embedded._config import state_home
 
-FOLDER = "AGENTBUS_CONTENT"
 LIMIT = "AGENTBUS_CONTENT_LIMIT"
-REPLICATED = "replicated"
-"""The name of a marker file in a store with replicated content. Nodes that find it start replication."""
 _SIZE = re.compile(r"([0-9]+(?:[.,][0-9]+)?)\s*(?:([kmgt]?)(i?)b?)?", re.IGNORECASE | re.ASCII)
 _POWERS = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
-
-
-def content_folder(environment: Mapping[str, str] = os.environ) -> Path:
-    """Return AGENTBUS_CONTENT, or else ``content`` in AGENTBUS_HOME. Raises `ConfigurationError`."""
-    if chosen := environment.get(FOLDER):
-        return Path(chosen).expanduser().absolute()
-    return state_home(environment) / "content"
 
 
 def content_limit(folder: Path, environment: Mapping[str, str] = os.environ) -> int:

@@ -8,12 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, ClassVar
 
+from .._state_folders import state_home
 from .._validation import count, shown, text
 from ..agents._agent import Agent, kept
 from ..agents._decorators import on_start, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError, Refused
-from ..transports.embedded._config import state_home
 from ._assemblies import assembly_key, chromosome_key, known_chromosomes
 from ._budget_owner import warn_of_unverified_askers
 from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData

@@ -11,13 +11,13 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from .. import _upward as upward
 from ..agents._agent import Agent, policy_of
 from ..agents._agent_and_node_views import Handled, NodeView
 from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
 from ..agents._bidding_policies import PolicyState
 from ..agents._middleware import Handler, adapted, stack
 from ..approvals import ApprovalDesk
-from ..content._public_api import Content
 from ..errors import Busy
 from ..messaging._sending_port import Port
 from ..messaging._serialization import Rejected
@@ -170,7 +170,7 @@ class AgentHost(ABC):
         self._node.reporting.messages_dropped(self.name, behavior, count, why)
 
     @property
-    def content(self) -> Content:
+    def content(self) -> upward.Content:
         return self._node.content_door.content(self.port)
 
     def node_statistics(self) -> NodeStatistics:

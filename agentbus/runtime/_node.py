@@ -32,7 +32,6 @@ from ..agents._request_and_gather import Speaker, TracedSender
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding._job_records import JobRecords
-from ..content._public_api import Content
 from ..errors import AgentNotFound, AgentStopped, Closed, ConfigurationError, NotConnected
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
@@ -438,7 +437,7 @@ class Node(Speaker):
         return TracedSender(self, traceparent) if is_traceparent(traceparent) else self
 
     @property
-    def content(self) -> Content:
+    def content(self) -> upward.Content:
         """The content store, for data of any size that is addressed by its hash. See `agentbus.content.Content`."""
         return self.content_door.content(self._port())
 

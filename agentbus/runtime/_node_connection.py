@@ -9,8 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
-from ..content._large_messages import LargeMessageStore
-from ..content._lazy_backend import LazyContentService
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
@@ -22,6 +20,7 @@ from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._site_monitor import SiteMonitor
 from ..messaging._site_placement import cut_off_hint
 from ..transports._interface import FrameGuard, StreamLimits, Transport
+from ._content_listener import LazyContentService, LazyPayloadStore
 from ._contextvar_isolation import CleanContexts
 from ._failure_reports import FailureReporter
 from ._node_identity_interface import NodeIdentity
@@ -140,8 +139,7 @@ class NodeConnection:
         bus.open()
         answers = identity is None or identity.hears_all
         self.content_door = LazyContentService(bus, self.port, self._content_folder, key_holders, answers=answers)
-        carrier = LargeMessageStore(self.port, self.content_door.station, self.streams)
-        self.port.enable_large_messages(carrier)
+        self.port.enable_large_messages(LazyPayloadStore(self.port, self.content_door, self.streams))
         bus.on_lost = self.reporting.lost
 
     async def close(self, *, crash: bool = False) -> None:

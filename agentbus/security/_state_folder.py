@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from .._state_folders import state_home
 from ..errors import ConfigurationError
-from ..transports.embedded._config import state_home
 from ._credentials import RealmFile
 
 

@@ -8,15 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from agentbus._state_folders import state_home
 from agentbus.errors import ConfigurationError, ServerFailed, UnknownScheme
-from agentbus.transports.embedded._config import (
-    ServerOptions,
-    embedded_folder,
-    is_public,
-    render,
-    server_folder,
-    state_home,
-)
+from agentbus.transports.embedded._config import ServerOptions, embedded_folder, is_public, render, server_folder
 from agentbus.transports.embedded._file_lock import make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import find_server
 

@@ -17,12 +17,12 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ..._state_folders import content_folder
 from ..._validation import Lifetime, shown
 from ...agents._handler_context import Context
 from ...content._add import Addition, add, blocks
 from ...content._cid import Cid
 from ...content._node_backend import ContentBackend, leave_store, may_read, open_store
-from ...content._store_location_and_limit import content_folder
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus

@@ -17,11 +17,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ..._state_folders import state_home
 from ..._web import WebServer, checked_public_url, web_app
 from ...errors import AgentBusError
 from ...observability._terminal_escaping import json_text
 from ...runtime._node import Node
-from ...transports.embedded._config import state_home
 from ._access import PRIVATE, STATIC, TokenCheck, load_token
 from ._actions import InvalidAction, PageActions
 from ._network import NetworkFacts

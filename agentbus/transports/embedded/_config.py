@@ -10,15 +10,14 @@ Reference: https://docs.nats.io/running-a-nats-service/configuration
 from __future__ import annotations
 
 import json
-import os
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated
 from urllib.parse import unquote, urlsplit
 
+from agentbus._state_folders import state_home
 from agentbus._validation import AtLeast, AtMost, check_settings
 from agentbus.errors import ConfigurationError, UnknownScheme
 from agentbus.transports.embedded._server_guardian import LOG, RUN_CONFIG
@@ -105,25 +104,6 @@ def render(options: ServerOptions, folder: Path, *, public: bool = False) -> str
     lines = ["# Written by agentbus; changes are lost.", f"include '{RUN_CONFIG}'"]
     lines += [f"{key}: {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
     return "\n".join(lines) + "\n"
-
-
-def state_home(environment: Mapping[str, str] = os.environ) -> Path:
-    """Return the folder for agentbus's state.
-
-    This is ``$AGENTBUS_HOME``, or else ``$XDG_STATE_HOME/agentbus``, or else ``~/.local/state/agentbus``.
-
-    Raises:
-        ConfigurationError: Neither variable is set, and the user has no home folder.
-    """
-    if home := environment.get("AGENTBUS_HOME"):
-        return Path(home).expanduser().absolute()
-    state = environment.get("XDG_STATE_HOME", "")
-    if Path(state).is_absolute():
-        return Path(state) / "agentbus"
-    try:
-        return Path.home() / ".local" / "state" / "agentbus"
-    except RuntimeError as error:
-        raise ConfigurationError("this user has no home folder: set AGENTBUS_HOME to a folder of yours") from error
 
 
 def server_folder(name: str = DEFAULT_NAME, *, home: Path | None = None) -> Path:

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from agentbus._state_folders import content_folder
 from agentbus.content._access_checks import wider_access
 from agentbus.content._add import Addition, add, address, name_of
 from agentbus.content._cid import Cid, parse_path
@@ -21,7 +22,6 @@ from agentbus.content._group_key_handling import Hosted
 from agentbus.content._node_backend import check_readers
 from agentbus.content._provenance_signing import attester_of, folders_of, origin_of
 from agentbus.content._public_api import Content
-from agentbus.content._store_location_and_limit import content_folder
 from agentbus.content._symlinks import Selection
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound

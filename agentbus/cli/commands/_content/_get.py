@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from agentbus._state_folders import content_folder
 from agentbus.content._cid import RAW, Cid, parse_path
 from agentbus.content._dag_pb import read_node
 from agentbus.content._encrypted_files import SealedWalk
@@ -18,7 +19,6 @@ from agentbus.content._folder_listing import KINDS, Entry
 from agentbus.content._group_key_handling import GroupKeyring
 from agentbus.content._public_api import Content
 from agentbus.content._save_to_disk import FOLDERS, TargetDiffers, check_target, kind_of, save
-from agentbus.content._store_location_and_limit import content_folder
 from agentbus.errors import ContentFailed
 from agentbus.observability._terminal_escaping import listed_name, shell_word
 

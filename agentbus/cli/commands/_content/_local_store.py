@@ -11,13 +11,14 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any, TypeVar
 
+from agentbus._state_folders import content_folder
 from agentbus.agents._agent import Agent
 from agentbus.content._add import blocks
 from agentbus.content._cid import Cid, parse_path
 from agentbus.content._folder_dag import read_folder
 from agentbus.content._public_api import Content
 from agentbus.content._save_to_disk import stoppable
-from agentbus.content._store_location_and_limit import content_folder, content_limit
+from agentbus.content._store_location_and_limit import content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
 from agentbus.observability._log_setup import configure as configure_logs

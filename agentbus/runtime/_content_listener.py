@@ -1,19 +1,26 @@
-"""Open a node's content backend only when content is used locally or requested by another node."""
+"""Load and open the content store only when a node needs it.
+
+The content store is a capability, and most nodes never use it. But a node must answer for the content on its disk from
+its start, and any message may turn out to exceed the broker's size limit. This module is the small part that therefore
+stays in the core. It imports `agentbus.content` at the first query, large message or use of ``ctx.content``.
+"""
 
 from __future__ import annotations
 
 import os
 from asyncio import TimerHandle
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from .. import _upward as upward
+from .._state_folders import REPLICATED, content_folder
 from ..errors import Closed
 from ..messaging._bus import Bus
+from ..messaging._durable_streams import DurableStreams
 from ..messaging._inbound_message import Inbound
+from ..messaging._large_message_sender import PayloadStore
 from ..messaging._sending_port import Port
-from ._group_key_handling import Hosted
-from ._node_backend import ContentBackend
-from ._public_api import Content
-from ._store_location_and_limit import REPLICATED, content_folder
+from ..messaging._serialization import LargeMessage
 
 QUERY = "agentbus.wire.v1.ContentQuery"
 """The message type that asks which nodes have some content."""
@@ -34,14 +41,20 @@ class LazyContentService:
     """
 
     def __init__(
-        self, bus: Bus, port: Port, folder: Path | None, hosted: Hosted = tuple[object], *, answers: bool = True
+        self,
+        bus: Bus,
+        port: Port,
+        folder: Path | None,
+        hosted: Callable[[], Iterable[object]] = tuple[object],
+        *,
+        answers: bool = True,
     ) -> None:
         self._hosted = hosted
         self._bus = bus
         self._port = port
         self._folder = folder
         self._process = os.getpid()
-        self._station: ContentBackend | None = None
+        self._station: upward.ContentBackend | None = None
         listeners = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
         self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in listeners]
         self._timer: TimerHandle | None = None
@@ -53,16 +66,16 @@ class LazyContentService:
         """Whether the store and the exchange are in use."""
         return self._station is not None
 
-    def content(self, port: Port) -> Content:
+    def content(self, port: Port) -> upward.Content:
         """Return the `Content` API for the owner of a port."""
-        return Content(self.station(), port)
+        return upward.Content(self.station(), port)
 
-    def station(self) -> ContentBackend:
+    def station(self) -> upward.ContentBackend:
         """Return the backend, and create it on the first call. Raises `Closed` in a forked process."""
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
-            self._station = ContentBackend(self._bus, self._port, self._folder, self._hosted)
+            self._station = upward.ContentBackend(self._bus, self._port, self._folder, self._hosted)
             for questions in self._questions:
                 questions.unsubscribe()  # The backend has its own subscriptions.
         return self._station
@@ -87,3 +100,40 @@ class LazyContentService:
             questions.unsubscribe()
         if self._station is not None:
             await self._station.close()
+
+
+class LazyPayloadStore:
+    """A `PayloadStore` that creates the real store for the first large message."""
+
+    def __init__(self, port: Port, content: LazyContentService, streams: DurableStreams) -> None:
+        self._port = port
+        self._content = content
+        self._streams = streams
+        self._store: PayloadStore | None = None
+
+    def _open(self) -> PayloadStore:
+        if self._store is None:
+            self._store = upward.LargeMessageStore(self._port, self._content.station, self._streams)
+        return self._store
+
+    async def add(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
+        """See `PayloadStore.add`."""
+        return await self._open().add(kind, payload, subject)
+
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+        """See `PayloadStore.keep`."""
+        return await self._open().keep(kind, payload, timeout_s, where)
+
+    async def fetch(self, told: LargeMessage, subject: str) -> bytes:
+        """See `PayloadStore.fetch`."""
+        return await self._open().fetch(told, subject)
+
+    async def given(self, timeout_s: float) -> None:
+        """See `PayloadStore.given`."""
+        if self._store is not None:
+            await self._store.given(timeout_s)
+
+    def close(self) -> None:
+        """See `PayloadStore.close`."""
+        if self._store is not None:
+            self._store.close()
