@@ -111,14 +111,14 @@ class Bucket:
     flood would cost as much as handling it.
     """
 
-    __slots__ = ("_answers", "_at", "_tokens", "_told_at", "_untold", "rate")
+    __slots__ = ("_answers", "_at", "_reported_at", "_tokens", "_unreported", "rate")
 
     def __init__(self, rate: Rate, now: float) -> None:
         self.rate = rate
         self._tokens = self._answers = float(rate.burst)
         self._at = now
-        self._untold = 0
-        self._told_at = -inf
+        self._unreported = 0
+        self._reported_at = -inf
 
     def take(self, count: int, now: float) -> int:
         """Take tokens for up to `count` messages, and return how many messages pass."""
@@ -139,10 +139,10 @@ class Bucket:
 
     def tell(self, count: int) -> int:
         """Add `count` refusals, and return the total since the last report, or 0 if that was less than `TELL_S` ago."""
-        self._untold += count
-        if self._at - self._told_at < TELL_S:
+        self._unreported += count
+        if self._at - self._reported_at < TELL_S:
             return 0
-        total, self._untold, self._told_at = self._untold, 0, self._at
+        total, self._unreported, self._reported_at = self._unreported, 0, self._at
         return total
 
     def retry_s(self) -> float:

@@ -520,7 +520,7 @@ class Delegation(RequestCall, Generic[R]):
             return
         if self._patient:
             blind = not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S
-            has_heartbeat = any(each.heard_s >= self._checked_s for each in (award_call.responders or {}).values())
+            has_heartbeat = any(each.heartbeat_s >= self._checked_s for each in (award_call.responders or {}).values())
             if (
                 blind or has_heartbeat or award_call.arriving
             ):  # silence does not count while this node is disconnected or blocked

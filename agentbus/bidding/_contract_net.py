@@ -320,15 +320,15 @@ class Negotiation:
         ):
             return self._answers(bidder, wrong, now)
         self._bids.append(bid)
-        return self._heard(bidder, now)
+        return self._note_answer(bidder, now)
 
     def _answers(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
         if bidder in self.answered:
             return []
         self.refusals[bidder] = why
-        return self._heard(bidder, now)
+        return self._note_answer(bidder, now)
 
-    def _heard(self, bidder: str, now: float) -> list[Effect]:
+    def _note_answer(self, bidder: str, now: float) -> list[Effect]:
         self.answered.add(bidder)
         if self.phase == "bidding" and bidder in self._awaited:
             self._awaited.discard(bidder)

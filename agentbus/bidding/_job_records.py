@@ -48,7 +48,7 @@ class JobRecords:
     def begin(self, winner: str, delegation: Delegation[Any]) -> None:
         """Record that a winner has started a job of one of this node's buyers."""
         self.at_work.setdefault(winner, []).append(delegation)
-        self._bus.on_answer = self.heard
+        self._bus.on_answer = self.note_progress
 
     def end(self, winner: str, delegation: Delegation[Any]) -> None:
         """Record that a winner has stopped working on a job."""
@@ -60,7 +60,7 @@ class JobRecords:
         if not self.at_work:
             self._bus.on_answer = None
 
-    def heard(self, sender: str, epoch: int, buyer: str = "") -> None:
+    def note_progress(self, sender: str, epoch: int, buyer: str = "") -> None:
         """Treat a message from `sender` as progress on the jobs that it is doing for `buyer`.
 
         An empty `buyer` stands for all buyers of this node.

@@ -172,7 +172,7 @@ class Gossip:
         targets = self._rng.sample(self._others, min(self.config.fanout, len(self._others)))
         news = next(self._chunks(self._take_news()), list[Item]())
         for item_id in (item.id for item in news):
-            self._told(item_id)
+            self._count_transmission(item_id)
         root: int | None = self.board.root
         for to in targets:
             if news or root is not None:
@@ -203,7 +203,7 @@ class Gossip:
                 if changed:
                     self._tell(item.id)
                 elif self._stands(item):
-                    self._told(item.id)
+                    self._count_transmission(item.id)
         match packet.kind:
             case PacketKind.BEAT if packet.root is not None and packet.root != self.board.root:
                 yield Send(packet.source, self._packet(kind=PacketKind.BUCKETS, sums=tuple(self.board.sums)))
@@ -306,7 +306,7 @@ class Gossip:
         mine = self.board.get(item.id)
         return mine is not None and mine.spelled == item.spelled
 
-    def _told(self, which: Id) -> None:
+    def _count_transmission(self, which: Id) -> None:
         left = self._news.pop(which, 0) - 1
         if left > 0:
             self._news[which] = left  # Move it to the end, so that other changes are sent first.

@@ -52,7 +52,7 @@ class Blackboard(Agent):
         self._watches: dict[Watch, None] = {}  # Ordered by creation.
         self._nodes: list[str] = []
         self._ahead: set[str] = set()  # Nodes whose clock we have logged as ahead.
-        self._told_ahead: set[str] = set()  # Nodes that have reported our clock as ahead.
+        self._reported_ahead: set[str] = set()  # Nodes that have reported our clock as ahead.
         self._messages = self._bytes = self._malformed = 0
 
     # -- for other agents of this node ---------------------------------------------------------------------------------
@@ -173,9 +173,11 @@ class Blackboard(Agent):
                     ahead_s=round(effect.ahead_s, 1),
                 )
             elif (
-                isinstance(effect, Ahead) and effect.node not in self._told_ahead and len(self._told_ahead) < MAX_WARNED
+                isinstance(effect, Ahead)
+                and effect.node not in self._reported_ahead
+                and len(self._reported_ahead) < MAX_WARNED
             ):
-                self._told_ahead.add(effect.node)
+                self._reported_ahead.add(effect.node)
                 ctx.log.warning(
                     "other nodes reject the notes of this node because its clock is ahead; set the clocks",
                     by=effect.node,

@@ -112,7 +112,7 @@ def main(words: Sequence[str] | None = None) -> int:
 
 def _guarded(words: Sequence[str]) -> int:
     try:
-        if outcome := _told_at_once(words):
+        if outcome := _overview_or_version(words):
             print(outcome)
             sys.stdout.flush()
             return 0
@@ -172,7 +172,7 @@ def _wrapped(description: str) -> str:
     return "\n\n".join(fill(paragraph, width, break_on_hyphens=False) for paragraph in description.split("\n\n"))
 
 
-def _told_at_once(words: Sequence[str]) -> str:
+def _overview_or_version(words: Sequence[str]) -> str:
     """Return the overview or the version without importing argparse, or an empty string for other arguments."""
     match words[:1]:
         case ["--help" | "-h"]:

@@ -116,7 +116,7 @@ class LargeMessageStore:
         time_s = self._bus.loop.time
         until_s = time_s() + timeout_s
         while self._added_s > float("-inf"):
-            quiet_s = max(self._added_s, self._bus.own_inbox.heard_s) + QUIET_S
+            quiet_s = max(self._added_s, self._bus.own_inbox.last_received_s) + QUIET_S
             if time_s() >= min(quiet_s, until_s):
                 return
             await asyncio.sleep(min(quiet_s, until_s) - time_s())

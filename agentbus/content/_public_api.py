@@ -113,7 +113,7 @@ class Content:
         if wait_s is not None and replicas < 2:
             raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
         selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning, store=self._station.folder)
-        report_progress = self._told(progress)
+        report_progress = self._thread_safe_progress(progress)
         if only_hash:
             return str(await address_of(source, selection, report_progress, group=group))
         inputs = [await self._own_address(cid) for cid in _addresses(made_from)]
@@ -167,7 +167,7 @@ class Content:
             folders=folders_of(_addresses(made_from)),
         )
 
-    def _told(self, progress: Progress | None) -> Progress:
+    def _thread_safe_progress(self, progress: Progress | None) -> Progress:
         """Wrap a progress callback so that another thread can call it."""
         if progress is None:
             return lambda _done, _total: None
@@ -314,7 +314,7 @@ class Content:
             progress: Called with the number of bytes checked so far and the total number of bytes.
         """
         store = await asyncio.to_thread(self._station.store)
-        found = await asyncio.to_thread(store.verify, repair=repair, progress=self._told(progress))
+        found = await asyncio.to_thread(store.verify, repair=repair, progress=self._thread_safe_progress(progress))
         if repair and found.damaged:
             await self.repair()
             return replaced(found, damaged=await asyncio.to_thread(store.damaged))

@@ -51,17 +51,17 @@ class BudgetedProvider:
     turn: str = ""
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`. `BudgetExceeded` is raised before the model is called."""
         longest = min(filter(None, (longest, self.longest)), default=0)
-        most = Usage(request_size(said, offers), longest or LONGEST)
+        most = Usage(request_size(messages, offers), longest or LONGEST)
         paid = reserve(self.ctx, self.budget, most=most, price=self.price, session=self.session, turn=self.turn)
         async with paid as spending:
-            meter = UsageMeter(most, Scale.of(said))
+            meter = UsageMeter(most, Scale.of(messages))
             try:
                 async with aclosing(
-                    self.model.chat(said, offers, most.answered if spending.metered else longest)
+                    self.model.chat(messages, offers, most.answered if spending.metered else longest)
                 ) as it:
                     async for piece in it:
                         meter.count(piece)

@@ -55,11 +55,11 @@ class ActivityRecorder:
     ctx: Context
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`."""
         with act(self.ctx, "asks its model") as facts:
-            async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+            async with aclosing(self.model.chat(messages, offers, longest)) as pieces:
                 async for piece in pieces:
                     if isinstance(piece, Usage):
                         facts["tokens"] = f"{piece.asked} + {piece.answered}"
@@ -79,14 +79,14 @@ class MeteredProvider:
     api: str = "agentbus"
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`."""
         measure = call_elsewhere(self.ctx, "model", self.name, self.price) if self.shared else None
         with measure or model_call(self.ctx, self.name, self.price) as call:
             call.provider, answer = self.api, list[str]()
             try:
-                async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+                async with aclosing(self.model.chat(messages, offers, longest)) as pieces:
                     async for piece in pieces:
                         if isinstance(piece, Usage):
                             call.used(piece.asked, piece.answered)
@@ -96,7 +96,7 @@ class MeteredProvider:
             finally:
                 if call.wants_content:
                     call.content = {
-                        "input": _messages(said[-8:]),
+                        "input": _messages(messages[-8:]),
                         "output": _messages([Said("assistant", "".join(answer))]),
                     }
 

@@ -147,12 +147,12 @@ class Provider(Protocol):
     """A source of model answers, such as a server, a function or a wrapper around another provider."""
 
     def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], /, offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """Stream the answer to a history. A None means that the answer restarts, because a process has died.
 
         Args:
-            said: The history, oldest message first.
+            messages: The history, oldest message first.
             offers: The tools that the model may call.
             longest: The maximum tokens of the answer, if this is below the model's own limit.
 

@@ -99,7 +99,7 @@ class ContextFitter:
         self._old_images = True
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`. Raises `SessionFull` if the history is too long, and the session refuses to shorten it."""
         self._draft = await self._session.within_limit(self._memory.history())
@@ -107,7 +107,7 @@ class ContextFitter:
         self._room = self._window.room(self._scale)
         overflow: ModelRefused | None = None
         while True:
-            request = repaired([*said, *await self._fitted(request_size(said, offers))])
+            request = repaired([*messages, *await self._fitted(request_size(messages, offers))])
             self._check(request_size(request, offers), overflow)
             begun = False
             try:

@@ -76,7 +76,7 @@ async def answered(
                 if not isinstance(piece, str) and piece[0] == "error":
                     failure = failure or KINDS.get(piece[1], ModelFailed)(piece[2])
                 else:
-                    yield None if piece == AGAIN else _heard(piece)
+                    yield None if piece == AGAIN else _restore_piece(piece)
     if failure is not None:
         raise failure
 
@@ -281,7 +281,7 @@ def _plain(piece: AnswerPiece | None) -> object:
             return piece
 
 
-def _heard(piece: Any) -> AnswerPiece:
+def _restore_piece(piece: Any) -> AnswerPiece:
     if isinstance(piece, str):
         return piece
     kind, *values = piece

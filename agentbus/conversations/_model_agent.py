@@ -236,9 +236,9 @@ class _ConfiguredProvider:
     options: Options
 
     def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece, None]:
-        return self.model.chat(said, offers, longest, self.options)
+        return self.model.chat(messages, offers, longest, self.options)
 
 
 class _Windows(dict[Model, ContextWindow]):

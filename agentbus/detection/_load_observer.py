@@ -216,13 +216,13 @@ class LoadObserver:
             self._broadcasters[report.node] = now
         self._take_report(report, now)
 
-    def _heard(self, who: Witness, now: float) -> None:
+    def _note_report(self, who: Witness, now: float) -> None:
         if not self._config.monitors or who.node in self._watched:  # Only these nodes must keep reporting.
             self._watch.heard(who, now)
 
     def _take_report(self, report: LoadReport, now: float) -> None:
         who, loads = from_report(report)
-        self._heard(who, now)
+        self._note_report(who, now)
         self._watch.rest(who.node, report.resting, now)
         lag = Measured(who.id, who.node, LAG, report.lag_s, NODES, SLOW, self._config.latency_floor_s)
         self._watch.take([lag, *measured(loads, who.node, who.id.epoch, self._config)], now)
@@ -233,7 +233,7 @@ class LoadObserver:
         if node != echo.node:
             return
         who = Witness(PeerId(echo.by, echo.epoch), echo.node)
-        self._heard(who, now)
+        self._note_report(who, now)
         self._watch.take([Measured(who.id, node, REPLY, now - sent, NODES, SLOW, self._config.latency_floor_s)], now)
 
     def convicted(self, kind: str, agent: PeerId) -> None:

@@ -129,7 +129,7 @@ class Detection(Agent):
         self._quorum: Quorum | None = None
         self._observer: LoadObserver | None = None
         self._reproductions: AccusationChecker | None = None
-        self._untold: dict[tuple[str, PeerId], UndeliveredVerdict] = {}
+        self._undelivered: dict[tuple[str, PeerId], UndeliveredVerdict] = {}
         self._ticked: float | None = None
         self._scores_at = 0.0
 
@@ -241,7 +241,7 @@ class Detection(Agent):
     async def hear_verdict(self, fault: Fault, ctx: Context) -> None:
         """Confirm the delivery of a verdict, or accuse a learner that a coordinator on this node has reported."""
         accused = PeerId(fault.agent, fault.epoch)
-        self._untold.pop((fault.kind, accused), None)
+        self._undelivered.pop((fault.kind, accused), None)
         if fault.kind == LEFT_OUT and not fault.witnesses and not fault.recovered:
             await self.accuse(fault.kind, accused, fault.node, fault.reason)
 
@@ -335,8 +335,8 @@ class Detection(Agent):
                     ctx.log.warning("convicted", fault=verdict.kind, peer=str(verdict.agent), why=verdict.reason)
                     if self._observer is not None:
                         self._observer.convicted(verdict.kind, verdict.agent)
-                    if len(self._untold) < MAX_UNTOLD:
-                        self._untold[verdict.kind, verdict.agent] = UndeliveredVerdict(to_fault(verdict))
+                    if len(self._undelivered) < MAX_UNTOLD:
+                        self._undelivered[verdict.kind, verdict.agent] = UndeliveredVerdict(to_fault(verdict))
                     await self._tell_verdicts(ctx.now())
                 case Reproduce():
                     refused = self._reproductions.ask(effect) if self._reproductions else effect.case
@@ -345,7 +345,7 @@ class Detection(Agent):
 
     async def _tell_verdicts(self, now: float) -> None:
         """Publish verdicts to this node's agents until this agent receives them itself."""
-        for pending in list(self._untold.values()):
+        for pending in list(self._undelivered.values()):
             if pending.again_at <= now:
                 pending.again_at = now + AGAIN_S
                 with suppress(AgentBusError):

@@ -42,7 +42,7 @@ class SharedScores:
         self._limit = limit
         self._names = names
         self._known: dict[str, deque[Scored]] = {}
-        self._untold: dict[str, deque[Scored]] = {}
+        self._unsent: dict[str, deque[Scored]] = {}
 
     def add(self, name: str, scores: Sequence[Scored]) -> None:
         """Store scores from any node. Scores outside 0 to 1 are dropped, and so are streams beyond the limit."""
@@ -57,11 +57,11 @@ class SharedScores:
         """Store a score of this node, and queue it for sending."""
         self.add(name, [scored])
         if name in self._known:
-            self._untold.setdefault(name, deque(maxlen=self._limit)).append(scored)
+            self._unsent.setdefault(name, deque(maxlen=self._limit)).append(scored)
 
     def take_untold(self) -> dict[str, deque[Scored]]:
         """Remove and return the scores that have not been sent yet."""
-        unsent, self._untold = self._untold, {}
+        unsent, self._unsent = self._unsent, {}
         return unsent
 
     def known(self, name: str) -> list[Scored]:

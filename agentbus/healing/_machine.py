@@ -8,7 +8,7 @@ A fault goes through these steps:
 * `_trouble` drops repetitions, and asks the policy for a plan.
 * `_execute` applies the plan's actions in order. If an action hits a limit, the rest of the plan waits in `_deferred`,
   and is retried every `RETRY_S` seconds.
-* The node reports its decisions. Other nodes adopt a decision if enough nodes agree (`_told`).
+* The node reports its decisions. Other nodes adopt a decision if enough nodes agree (`_consider_decision`).
 * A re-hosting is performed only after a roll call has found a majority (`_counted`, and see `_fleet_majority`).
   Otherwise it waits in `_held`, until the majority or the failed node is back.
 * An agent that comes back starts on probation (`_arrived`). If it has no further fault, it is trusted again
@@ -90,7 +90,7 @@ Step = tuple[str, Action]
 class _Deferred:
     trouble: Trouble
     steps: list[Step]
-    heard_s: float
+    received_s: float
     next_s: float
 
 
@@ -119,7 +119,7 @@ class HealingMachine:
         self._limits = ActionRateLimiter(self.config)
         self._turns = ActionFailover(me, self.config)
         self._voices = ReportQuorum(self.config)
-        self._heard: dict[str, float] = {}
+        self._faults_received_s: dict[str, float] = {}
         self._deferred: dict[str, _Deferred] = {}
         self._restarting: dict[str, tuple[int, float]] = {}
         self.fleet = FleetMajority(knowledge)
@@ -142,7 +142,7 @@ class HealingMachine:
             case Counted():
                 effects = self._counted(event, now)
             case Told():
-                effects = self._told(event, now)
+                effects = self._consider_decision(event, now)
             case Announced():
                 self._turns.announced(event.fault, event.action, event.by, now)
                 if event.action == Rehost.name:
@@ -197,10 +197,10 @@ class HealingMachine:
             return self._condemn(trouble, now)
         if self._is_known(trouble, now):
             return []
-        self._heard.pop(trouble.id, None)  # then it is the newest again
-        self._heard[trouble.id] = now
-        if len(self._heard) > MAX_REMEMBERED:
-            del self._heard[next(iter(self._heard))]
+        self._faults_received_s.pop(trouble.id, None)  # then it is the newest again
+        self._faults_received_s[trouble.id] = now
+        if len(self._faults_received_s) > MAX_REMEMBERED:
+            del self._faults_received_s[next(iter(self._faults_received_s))]
         try:
             steps = self._plan(trouble, now)
         except Exception as error:  # An error in a user's rule must not stop healing.
@@ -222,12 +222,12 @@ class HealingMachine:
         itself. If the node only adopted the quarantine from other nodes, it has not yet planned the remaining actions.
         """
         life = trouble.life
-        if now - self._heard.get(trouble.id, -1e18) < self.config.repeat_s:
+        if now - self._faults_received_s.get(trouble.id, -1e18) < self.config.repeat_s:
             return True
         belief = self.knowledge.belief(life)
         if trouble.kind == FAILED or belief is None or belief.standing is not Standing.QUARANTINED:
             return False
-        return any(fault_id.endswith(f"/{life}") for fault_id in self._heard)
+        return any(fault_id.endswith(f"/{life}") for fault_id in self._faults_received_s)
 
     def _condemn(self, trouble: Trouble, now: float) -> list[Effect]:
         """Handle a fault of an agent that is gone. Its earlier work still exists, so a quarantine rejects that work."""
@@ -460,7 +460,7 @@ class HealingMachine:
                 effects.extend(self._execute(trouble, self._plan(trouble, now), now, now))
         return effects
 
-    def _told(self, event: Told, now: float) -> list[Effect]:
+    def _consider_decision(self, event: Told, now: float) -> list[Effect]:
         belief, life = event.belief, event.belief.life
         over, refused = self.knowledge.is_over(life), belief.standing is Standing.QUARANTINED
         # Step 1: ignore reports from the accused agent's own node, and from nodes that are gone or quarantined.
@@ -503,13 +503,13 @@ class HealingMachine:
             if waiting.next_s > now:
                 continue
             waiting.next_s = now + RETRY_S
-            if now - waiting.heard_s > self.config.defer_s or self.knowledge.is_over(waiting.trouble.life):
+            if now - waiting.received_s > self.config.defer_s or self.knowledge.is_over(waiting.trouble.life):
                 del self._deferred[waiting.trouble.id]
                 rule, action = waiting.steps[0]
-                record = record_of(waiting.trouble, action, rule, "given up", latency_s=now - waiting.heard_s)
+                record = record_of(waiting.trouble, action, rule, "given up", latency_s=now - waiting.received_s)
                 effects.append(Log(record=record))
             else:
-                effects.extend(self._execute(waiting.trouble, waiting.steps, waiting.heard_s, now))
+                effects.extend(self._execute(waiting.trouble, waiting.steps, waiting.received_s, now))
         return effects
 
     def _trusted(self, belief: Belief, now: float) -> list[Effect]:

@@ -22,18 +22,18 @@ class ReportQuorum:
 
     def __init__(self, config: HealingConfig) -> None:
         self._config = config
-        self._told: dict[_Key, dict[str, float]] = {}
+        self._reports: dict[_Key, dict[str, float]] = {}
         self._settled: dict[tuple[str, int], None] = {}
 
     def hear(self, belief: Belief, by: str, now: float) -> tuple[str, ...]:
         """Count a report, and return all nodes that have reported the same standing within the window."""
         key = (belief.life.agent, belief.life.node, belief.life.epoch, belief.standing)
-        voices = self._told.pop(key, {})
+        voices = self._reports.pop(key, {})
         voices[by] = now
         since = now - self._config.window_s
-        self._told[key] = voices = {who: at for who, at in list(voices.items())[-MAX_VOICES:] if at >= since}
-        if len(self._told) > MAX_TOLD:
-            del self._told[next(iter(self._told))]
+        self._reports[key] = voices = {who: at for who, at in list(voices.items())[-MAX_VOICES:] if at >= since}
+        if len(self._reports) > MAX_TOLD:
+            del self._reports[next(iter(self._reports))]
         return tuple(sorted(voices))
 
     def adds(self, belief: Belief, known: Belief | None) -> bool:

@@ -367,7 +367,7 @@ class Federation:
         training.advance(stage, self._stepped(training.model, found), ended=False)
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
-        for report in self._reports.hear(found.outcomes, learners.told, found.details):
+        for report in self._reports.hear(found.outcomes, learners.announcements, found.details):
             with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)

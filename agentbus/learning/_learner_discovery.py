@@ -34,7 +34,7 @@ class LearnerDiscovery:
 
     Attributes:
         names: the learners that are online.
-        told: each learner's last reply, including those of learners that have left.
+        announcements: each learner's last reply, including those of learners that have left.
         keys: the public key of each learner; empty in a realm without identities.
         no_link_s: when the broker was last unreachable.
         idle: is called for each learner that was idle at the last two roll calls, with the time of the earlier call.
@@ -51,7 +51,7 @@ class LearnerDiscovery:
         self._late: set[str] = set()  # the learners that were late when they were last asked
         self._connections = node.connections
         self.names: set[str] = set()
-        self.told: dict[str, LearnerHere] = {}
+        self.announcements: dict[str, LearnerHere] = {}
         self.keys: dict[str, bytes] = {}
         self.no_link_s = -inf
         self.idle: Callable[[str, float], None] = lambda _, __: None
@@ -81,7 +81,7 @@ class LearnerDiscovery:
             begun_s = max(begun_s, self.no_link_s)
             now = self._loop.time()
             settled = enough is not None or now - self._changed_s >= grace_s
-            returning = now < self.no_link_s + RETURN_S and bool(self.told.keys() - self.names)
+            returning = now < self.no_link_s + RETURN_S and bool(self.announcements.keys() - self.names)
             awake = self.awake
             if (
                 len(self.names) >= (enough or 1)
@@ -112,7 +112,7 @@ class LearnerDiscovery:
     @property
     def outdated(self) -> set[str]:
         """The learners that run version 0.1."""
-        return {name for name, here in self.told.items() if not here.knows_layouts}
+        return {name for name, here in self.announcements.items() if not here.knows_layouts}
 
     def note(self, outcomes: Mapping[str, str]) -> None:
         """Record which learners have died or were late."""
@@ -154,7 +154,7 @@ class LearnerDiscovery:
                 self.idle(name, before[name])
             self._answered = set(ours)
             self.names |= ours.keys()
-            self.told |= ours
+            self.announcements |= ours
             self._called.set()
             call_s = CALL_S
             await asyncio.sleep(PAUSE_S)

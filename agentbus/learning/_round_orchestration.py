@@ -72,7 +72,7 @@ class Participants:
 
     Attributes:
         there: the learners that were online when the last attempt started.
-        told: each learner's last reply to the roll call.
+        announcements: each learner's last reply to the roll call.
     """
 
     def __init__(self, settings: Settings, roster: LearnerDiscovery, asker: LearnerClient) -> None:
@@ -82,7 +82,7 @@ class Participants:
         self._loop = asyncio.get_running_loop()
         self._failures = Counter[str]()
         self.there: list[str] = []
-        self.told = roster.told
+        self.announcements = roster.announcements
         roster.idle = asker.idle
 
     async def ready(self) -> list[str]:
@@ -208,14 +208,14 @@ class Participants:
 
     def _was_lost(self, outcomes: Mapping[str, str]) -> bool:
         """Return whether a learner was late although it did not compute, so that a message must have been lost."""
-        return any(outcome == LATE and not self._roster.told[name].works for name, outcome in outcomes.items())
+        return any(outcome == LATE and not self._roster.announcements[name].works for name, outcome in outcomes.items())
 
     # -- evaluation ----------------------------------------------------------------------------------------------------
 
     async def evaluate(self, number: int) -> Evaluated:
         """Have all learners that are there evaluate the loaded weights."""
         roster, terms = self._roster, self._settings.terms
-        able = [name for name in self.there if roster.told[name].evaluates]
+        able = [name for name in self.there if roster.announcements[name].evaluates]
         asleep = roster.names.difference(roster.awake)
         names = [name for name in able if name not in asleep]
         answers, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
@@ -235,7 +235,7 @@ class Participants:
 
     async def _described(self, layout: ModelLayout) -> ModelLayout:
         """Give a plain list the names and kinds on which more than half of the learners' own models agree."""
-        names = [name for name in self.there if self._roster.told[name].has_model]
+        names = [name for name in self.there if self._roster.announcements[name].has_model]
         if 2 * len(names) <= len(self.there):
             return layout
         answers = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)

@@ -17,7 +17,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ..bidding._decision_history import DecisionRecord, job_id
-from ..bidding._decision_history import written as told_decision
+from ..bidding._decision_history import written as encode_decision
 from ..errors import AgentBusError, Busy
 from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame, as_error
 from ._codec import SPOKEN, join_parts, write_record
@@ -192,7 +192,7 @@ class RecordQueue:
         self._whole = whole
         self._clock = clock
         self._queue: deque[PendingRecord] = deque()
-        self._untold: Counter[Kind] = Counter()
+        self._unreported_losses: Counter[Kind] = Counter()
         self._lost_from_us = 0
         self._answers = ReplyCollector()
         self._askers = RequestIndex()
@@ -265,7 +265,7 @@ class RecordQueue:
         if self.shut or len(self._queue) >= self._room:
             self.lost += 1
             self._lost_from_us = self._lost_from_us or self.now_us()
-            self._untold[kind] += 1
+            self._unreported_losses[kind] += 1
             return False
         if not self._queue:
             self.arrived.set()
@@ -282,7 +282,7 @@ class RecordQueue:
         for _ in range(min(count, len(queue))):
             make, what, payload, keep, written = queue.popleft()
             taken.append((make(what, payload, keep), written))
-        if self._untold:
+        if self._unreported_losses:
             taken.append((write_record(self._losses()), None))
         if not self._queue:
             self.arrived.clear()
@@ -294,9 +294,9 @@ class RecordQueue:
             self.idle.set()
 
     def _losses(self) -> Record:
-        counts_text = ", ".join(f"{count} {kind.value}" for kind, count in sorted(self._untold.items()))
-        lost, since = self._untold.total(), self._lost_from_us
-        self._untold.clear()
+        counts_text = ", ".join(f"{count} {kind.value}" for kind, count in sorted(self._unreported_losses.items()))
+        lost, since = self._unreported_losses.total(), self._lost_from_us
+        self._unreported_losses.clear()
         self._lost_from_us = 0
         return Record(
             at_us=since,
@@ -327,7 +327,7 @@ class RecordQueue:
             type=DECISION,
             cause=str(decided.facts.get("message", "")),
         )
-        return self._entry(record, told_decision(self.node, decided), keep)
+        return self._entry(record, encode_decision(self.node, decided), keep)
 
     def _sent(self, sent: tuple[str, Frame, Cause], index: int, keep: Keep) -> bytes:
         subject, frame, cause = sent

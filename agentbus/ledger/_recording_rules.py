@@ -20,7 +20,7 @@ def _names(pattern: str, type_name: str) -> bool:
     return type_name.startswith(pattern[:-1]) if pattern.endswith("*") else type_name == pattern
 
 
-def _heard(pattern: str, subject: str) -> bool:
+def _subject_matches(pattern: str, subject: str) -> bool:
     return bool(subject) and matches(pattern, subject)
 
 
@@ -55,7 +55,7 @@ class Rule:
         return (
             kind in self.kinds
             and _names(self.type, type_name)
-            and (self.subject == ">" or _heard(self.subject, subject))
+            and (self.subject == ">" or _subject_matches(self.subject, subject))
         )
 
 
@@ -67,16 +67,16 @@ CONVERSATIONS = ("Ask", "Part")
 TOOLS = ("CallTool", "ToolResult")
 """Calls of other agents' tools. Their payloads may contain secrets that only the caller can identify, so the
 caller's decision records the other arguments."""
-_HEARD = frozenset({Kind.RECEIVED})
-_TOLD = frozenset({Kind.SENT})
+_RECEIVED = frozenset({Kind.RECEIVED})
+_SENT = frozenset({Kind.SENT})
 
 DEFAULT = (
     Rule(type=DECISION, keep=Keep.WHOLE),
-    Rule(type=f"{WIRE}EscrowReply", kinds=_TOLD, keep=Keep.WHOLE),  # It includes the request and the requester.
-    *(Rule(type=WIRE + name, kinds=_TOLD | _HEARD, keep=Keep.WHOLE) for name in AGREEMENTS),
+    Rule(type=f"{WIRE}EscrowReply", kinds=_SENT, keep=Keep.WHOLE),  # It includes the request and the requester.
+    *(Rule(type=WIRE + name, kinds=_SENT | _RECEIVED, keep=Keep.WHOLE) for name in AGREEMENTS),
     # These are people's signed answers, including rejected answers.
-    Rule(type=f"{WIRE}AnswerRequest", kinds=_HEARD, keep=Keep.WHOLE),
-    Rule(type=f"{WIRE}ApprovalDecided", kinds=_TOLD, keep=Keep.WHOLE),
+    Rule(type=f"{WIRE}AnswerRequest", kinds=_RECEIVED, keep=Keep.WHOLE),
+    Rule(type=f"{WIRE}ApprovalDecided", kinds=_SENT, keep=Keep.WHOLE),
     *(Rule(type=WIRE + name, keep=Keep.WHOLE) for name in CONVERSATIONS),
     *(Rule(type=WIRE + name, keep=Keep.FACTS) for name in TOOLS),
     Rule(type=f"{WIRE}*", kinds=frozenset({Kind.DECIDED}), keep=Keep.WHOLE),

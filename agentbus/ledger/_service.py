@@ -107,7 +107,7 @@ class Ledger(Agent):
         self._sealed = asyncio.Event()
         self._ends: list[Callable[[], None]] = []
         self._name = ""
-        self._told_lost = 0
+        self._logged_lost = 0
         self._in_hand = 0  # The number of records that are being written.
         self._trouble = ""  # The last write error.
         self.broken: LedgerInvalid | None = None
@@ -405,10 +405,10 @@ class Ledger(Agent):
         The audit log itself can report a loss only after writing has resumed.
         """
         self._intake.take_begun(LONGEST_S)
-        if self.lost > self._told_lost:
+        if self.lost > self._logged_lost:
             why = "the log has stopped" if self.broken else "the log is behind"
-            ctx.log.error(f"{why}: records were dropped", lost=self.lost - self._told_lost, all=self.lost)
-            self._told_lost = self.lost
+            ctx.log.error(f"{why}: records were dropped", lost=self.lost - self._logged_lost, all=self.lost)
+            self._logged_lost = self.lost
 
     async def _append(self, entries: list[bytes], ctx: Context) -> int:
         """Write records, and retry until the store accepts them."""

@@ -136,7 +136,7 @@ class BundleAgent:
         self._value = value
         self._neighbours = tuple(neighbours)
         self._claims = dict.fromkeys(self.tasks, NOBODY)
-        self._heard: dict[str, int] = {}
+        self._newest_rounds: dict[str, int] = {}
         self._bids: list[float] = []
         self._first: dict[str, float] = {}
         self._due_s = now
@@ -230,13 +230,13 @@ class BundleAgent:
     # -- consensus -------------------------------------------------------------------------------------------------
 
     def _tell(self) -> list[Tell]:
-        self._heard[self.name] = self.round
-        beliefs = Beliefs(sender=self.name, claims=dict(self._claims), heard=dict(self._heard))
+        self._newest_rounds[self.name] = self.round
+        beliefs = Beliefs(sender=self.name, claims=dict(self._claims), heard=dict(self._newest_rounds))
         return [Tell(to, beliefs) for to in self._neighbours]
 
     def _hear(self, news: Beliefs) -> None:
         sender, now_of = news.sender, news.heard.get(news.sender, 0)
-        if sender == self.name or now_of < self._heard.get(sender, 0):
+        if sender == self.name or now_of < self._newest_rounds.get(sender, 0):
             return  # its own message, or an outdated one
         for task, mine in self._claims.items():
             theirs = news.claims.get(task, NOBODY)
@@ -247,14 +247,14 @@ class BundleAgent:
                 self._claims[task] = believed
                 self.changed = self.round
         for agent, when in news.heard.items():
-            if agent != self.name and when > self._heard.get(agent, 0):
-                self._heard[agent] = when
+            if agent != self.name and when > self._newest_rounds.get(agent, 0):
+                self._newest_rounds[agent] = when
 
     def _weigh(self, mine: Claim, theirs: Claim, sender: str, sender_rounds: Mapping[str, int]) -> Claim:
         """Table 1 of the paper: the new claim for one task."""
 
         def newer(agent: str) -> bool:
-            return sender_rounds.get(agent, 0) > self._heard.get(agent, 0)
+            return sender_rounds.get(agent, 0) > self._newest_rounds.get(agent, 0)
 
         me, they, holder = self.name, theirs.winner, mine.winner
         if they == sender:  # the sender believes that it has won

@@ -43,7 +43,7 @@ __all__ = [
     "Usage",
 ]
 
-HEARD_S = 5.0
+REPORT_DELAY_S = 5.0
 """The longest delay of a report on its way to the other parties, seconds."""
 GRACE_S = 60.0
 """The least time between the deadline for payment and the end of the hold, seconds. In it, an unpaid provider can
@@ -346,7 +346,7 @@ class Agreement:
         if self.accepted is None or usage.provider != self.accepted.provider:
             text = f"{usage.provider!r} is not the agreed provider"
             return [Refusal(party=usage.provider, reason=Reason.NOT_YOURS, text=text)]
-        on_its_way = self._unused and now < self.demand.work_until_s + HEARD_S
+        on_its_way = self._unused and now < self.demand.work_until_s + REPORT_DELAY_S
         if self.state is not S.AGREED and not on_its_way:
             return [self._late(usage.provider, "no usage report is expected")]
         if (wrong := self._wrong_units(usage.provider, usage.units, self.demand.units)) is not None:

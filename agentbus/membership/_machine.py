@@ -77,8 +77,8 @@ class Swim:
         self._members = self.beliefs.members
         self._rng = rng
         self.started = False
-        self._told = False  # Whether another node has sent its table.
-        self._untold = 0  # The number of unanswered joins.
+        self._has_received_table = False  # Whether another node has sent its table.
+        self._unanswered_joins = 0  # The number of unanswered joins.
         self._probing = Prober(self.beliefs, config, now)
         self._relays = IndirectProbes(self.beliefs, self._probing, config)
         self._gossip_at = inf
@@ -178,7 +178,7 @@ class Swim:
             if about not in self._members.living and (claim := self._claim(about)):
                 self.beliefs.send(about, PacketKind.GOSSIP, 0, "", claim)
             self._send_table(PacketKind.TELL, about)
-        elif what == "join" or (what == "join, if untold" and not self._told):
+        elif what == "join" or (what == "join, if untold" and not self._has_received_table):
             self._join(now)
         elif what == "join, if untold":
             self._rejoin_some_day(now)
@@ -243,10 +243,10 @@ class Swim:
         elif kind is PacketKind.NACK:
             self._probing.hear_nack(source, sequence)
         elif kind is PacketKind.ASK:
-            self._told = True
+            self._has_received_table = True
             self._send_table(PacketKind.TELL, source)
         elif kind is PacketKind.TELL:
-            self._told = True
+            self._has_received_table = True
 
         # Step 4: inform a sender that is still unknown or considered dead, so that it can refute.
         if not known:
@@ -292,13 +292,13 @@ class Swim:
 
     def _join(self, now: float) -> None:
         config, random = self.config, self._rng.random
-        unanswered = not self._told
+        unanswered = not self._has_received_table
         self.beliefs.out.append(
             Broadcast(Packet(PacketKind.JOIN, self.name, self.epoch, int(unanswered), "", (self.beliefs.own,)))
         )
         if unanswered:
-            again_s = backoff_s(self._untold, config.join_s, random=random, jitter=(0.75, 1.25))
-            self._untold = min(self._untold + 1, 16)
+            again_s = backoff_s(self._unanswered_joins, config.join_s, random=random, jitter=(0.75, 1.25))
+            self._unanswered_joins = min(self._unanswered_joins + 1, 16)
             self._at(now + (min(again_s, config.rejoin_s) if config.rejoin_s else again_s), "join, if untold")
         else:
             self._rejoin_some_day(now)

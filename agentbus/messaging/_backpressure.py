@@ -37,7 +37,17 @@ class SendWindow:
         on_no_subscriber: Called with the agent's name and the number of messages that had no subscriber.
     """
 
-    __slots__ = ("_asked_s", "_asking", "_calls", "_loop", "_on_unheard", "_port", "_to", "_unasked", "_unheard")
+    __slots__ = (
+        "_asked_s",
+        "_asking",
+        "_calls",
+        "_loop",
+        "_on_no_subscriber",
+        "_port",
+        "_to",
+        "_unasked",
+        "_undelivered",
+    )
 
     def __init__(
         self,
@@ -49,18 +59,18 @@ class SendWindow:
     ) -> None:
         self._loop = loop
         self._calls = calls
-        self._on_unheard = on_no_subscriber
+        self._on_no_subscriber = on_no_subscriber
         self._port = port
         self._to = to
         self._asking: RequestCall | None = None
         self._asked_s = float("-inf")
         self._unasked = 0
-        self._unheard = 0
+        self._undelivered = 0
 
     def sent(self, size: int) -> bool:
         """Count a message of `size` bytes. Return whether the sender must await `keep_pace` before the next one."""
         self._unasked += size
-        self._unheard += 1
+        self._undelivered += 1
         if self._unasked >= STEP:
             return True
         if self._asking is None and self._loop.time() - self._asked_s >= CHECK_S:
@@ -90,5 +100,5 @@ class SendWindow:
         call.end()
         self._calls.remove(call)
         if isinstance(error, NoResponders):
-            self._on_unheard(self._to, self._unheard)
-        self._unheard = 0
+            self._on_no_subscriber(self._to, self._undelivered)
+        self._undelivered = 0

@@ -95,14 +95,14 @@ class GatherCall(RequestCall, Generic[R]):
         except SchemaMismatch as error:
             self.missed(source, error)
         else:
-            self._heard(source)
+            self._mark_answered(source)
 
     def missed(self, source: str, error: AgentBusError) -> None:
         """Record that an agent has failed."""
         if not self.future.done():
             self.replies.failures[source] = error
             self._discarded.discard(source)
-            self._heard(source)
+            self._mark_answered(source)
 
     def discard(self, source: str, epoch: int, error: AgentBusError) -> None:
         """List an agent among the failures, but do not count it towards `at_most`."""
@@ -112,7 +112,7 @@ class GatherCall(RequestCall, Generic[R]):
             self.replies.failures[source] = error
             self._discarded.add(source)
 
-    def _heard(self, source: str) -> None:
+    def _mark_answered(self, source: str) -> None:
         answered = next((each for each in self._responders() if each.source == source and not each.over), None)
         if answered is not None:
             answered.over = True

@@ -84,7 +84,7 @@ class HeartbeatMonitor:
         except SubjectError as error:
             raise SchemaMismatch(str(error)) from None
 
-    def heard(self, frame: Frame) -> int:
+    def receive_heartbeats(self, frame: Frame) -> int:
         """Handle a frame of heartbeats. Return how many came from agents that were not asked. Raises
         `SchemaMismatch`."""
         strangers = 0
@@ -135,7 +135,7 @@ class HeartbeatMonitor:
                 last, responders = number, call.responders
                 if responders is None or (responder := responders.get((source, epoch))) is None:
                     responder = self.meet(call, source, epoch, where, now)
-                responder.heard_s = now
+                responder.heartbeat_s = now
             call.part(kind, responder, payload, part)
         return strangers
 
@@ -183,7 +183,7 @@ class HeartbeatMonitor:
                 del self._watched[call]
                 continue
             for responder in list((call.responders or {}).values()):
-                if not responder.over and now - responder.heard_s >= FRESH_S:
+                if not responder.over and now - responder.heartbeat_s >= FRESH_S:
                     self._look_at(call, responder, now, lives)
         if self._watched:
             # Checking many calls is slow, so it is done less often.
@@ -195,7 +195,7 @@ class HeartbeatMonitor:
 
     def _look_at(self, call: RequestCall, responder: Responder, now: float, lives: dict[str, int]) -> None:
         source = responder.source
-        silent = now - max(responder.heard_s, self._linked_s) >= SILENCE_S
+        silent = now - max(responder.heartbeat_s, self._linked_s) >= SILENCE_S
         if silent and call.strict:
             why = f"{source!r} has sent no heartbeat for {SILENCE_S:g} s. Its process or its connection is lost, or"
             call.lost(responder, f"{why} it blocks the event loop. Run slow code with `await ctx.work(function)`.")

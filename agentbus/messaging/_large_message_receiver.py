@@ -110,7 +110,7 @@ class LargeMessageReceiver:
         whole = None
         if large:
             try:
-                reference = self._told(inbound, type_name)
+                reference = self._read_reference(inbound, type_name)
             except AgentBusError as error:
                 self._refuse(inbound.subject, error)
                 self._answer(inbound, error)
@@ -126,7 +126,7 @@ class LargeMessageReceiver:
         queue = self.waiting[key] = deque((_QueuedMessage(inbound, whole),))
         self._begin(self._hand_on(key, queue, listener), f"large messages on {inbound.subject}")
 
-    def _told(self, inbound: Inbound, type_name: str) -> LargeMessage:
+    def _read_reference(self, inbound: Inbound, type_name: str) -> LargeMessage:
         """Return the validated reference in a frame. Raises `SchemaMismatch`, `PayloadTooLarge`."""
         if (count := len(inbound.frame.payloads)) != 1:
             raise SchemaMismatch(f"{count} large messages in a frame. Send each one separately.")
@@ -178,7 +178,7 @@ class LargeMessageReceiver:
         Raises:
             ContentFailed, StorageFailed, DeadlineExceeded, SchemaMismatch.
         """
-        reference = self._told(inbound, type_name)
+        reference = self._read_reference(inbound, type_name)
         if reference.holder:
             raise SchemaMismatch("a durable event refers to content on its publisher's disk instead of in the stream")
         payload = await self._fetched(reference, inbound.subject, LONGEST_S)

@@ -37,7 +37,7 @@ class ReplyInbox:
         broker_only: Whether "no responders" counts only on subjects that end with `BROKER_ONLY`.
         on_answer: If set, it is called with the sender and the epoch of each frame of replies.
         standings: If it is set, the replies of quarantined agents are discarded.
-        heard_s: The loop time of the last message for a listener of `hear`.
+        last_received_s: The loop time of the last message for a listener of `hear`.
     """
 
     def __init__(
@@ -64,16 +64,16 @@ class ReplyInbox:
         self.on_answer: Callable[[str, int], None] | None = None
         self.standings: Standings | None = None
         self._notices: dict[str, Callable[[Frame], int | None]] = {
-            full_name(Signs): monitor.heard,
+            full_name(Signs): monitor.receive_heartbeats,
             full_name(Left): pending.left,
             full_name(Credit): pending.credit,
         }
-        self._heard: dict[str, Listener] = {}
-        self.heard_s = float("-inf")
+        self._listeners: dict[str, Listener] = {}
+        self.last_received_s = float("-inf")
 
     def hear(self, type_name: str, listener: Listener) -> None:
         """Pass inbox frames of this type to `listener`, unless they are replies. It may raise `SchemaMismatch`."""
-        self._heard[type_name] = listener
+        self._listeners[type_name] = listener
 
     def receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         """Handle a frame, a plain reply, or a report about requests that will get no reply."""
@@ -86,11 +86,11 @@ class ReplyInbox:
             try:
                 # Agents send frames of answers to the inbox itself, so that is the subject that they have signed.
                 frame, opened = self._decoder.open(self._inbox, body, reply, "", False)
-                if not frame.answers and (listener := self._heard.get(frame.type)) is not None:
+                if not frame.answers and (listener := self._listeners.get(frame.type)) is not None:
                     inbound = Inbound(frame, subject, reply, self._loop.time())
                     inbound.opened = opened
                     inbound.weight = len(body)
-                    self.heard_s = inbound.received_s
+                    self.last_received_s = inbound.received_s
                     listener(inbound)
                 elif self._answers(frame, b"" if opened is None else opened.key):
                     self._refuse_strangers(subject, frame)

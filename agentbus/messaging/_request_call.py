@@ -69,7 +69,7 @@ class Responder:
         source: The agent's name.
         epoch: The epoch of the agent's node.
         where: The inbox of the agent's node.
-        heard_s: The loop time of the last heartbeat.
+        heartbeat_s: The loop time of the last heartbeat.
         begun_s: When the handler was first reported as started; None while the request is queued.
         waited: Whether any heartbeat reported the request as queued.
         parts: The number of chunks that the agent has produced.
@@ -79,13 +79,25 @@ class Responder:
         resumed: The task that reads the rest of the reply from the turn's journal after the agent was lost.
     """
 
-    __slots__ = ("begun_s", "epoch", "heard_s", "over", "parts", "resumed", "seen", "source", "turn", "waited", "where")
+    __slots__ = (
+        "begun_s",
+        "epoch",
+        "heartbeat_s",
+        "over",
+        "parts",
+        "resumed",
+        "seen",
+        "source",
+        "turn",
+        "waited",
+        "where",
+    )
 
     def __init__(self, source: str, epoch: int, where: str, now: float) -> None:
         self.source = source
         self.epoch = epoch
         self.where = where
-        self.heard_s = now
+        self.heartbeat_s = now
         self.begun_s: float | None = None
         self.parts = 0
         self.seen = self.waited = False
@@ -227,7 +239,7 @@ class RequestCall:
         responder = responders.get((source, epoch))
         if responder is None:
             responder = responders[source, epoch] = self.new_responder(source, epoch, where, now)
-        responder.heard_s = now
+        responder.heartbeat_s = now
         return responder
 
     def new_responder(self, source: str, epoch: int, where: str, now: float) -> Responder:
@@ -240,7 +252,7 @@ class RequestCall:
         If the time in a queue does not count, the timeout restarts at each heartbeat while the request is queued, at
         the handler's start, and at each new chunk of a reply that is being joined.
         """
-        now = responder.heard_s
+        now = responder.heartbeat_s
         progress = parts > responder.parts
         moved = not begun or (responder.begun_s is None and responder.waited) or progress
         responder.waited |= not begun

@@ -84,7 +84,7 @@ def _written(given: object) -> list[str]:
 T = TypeVar("T")
 
 
-def plays(agent: object, role: type[T]) -> TypeGuard[T]:
+def implements(agent: object, role: type[T]) -> TypeGuard[T]:
     """Whether an agent implements a protocol through which it serves its node, such as `PeerProvider`.
 
     `isinstance` alone takes 20 us. Most agents lack even the first method, so that is checked first.
@@ -169,9 +169,9 @@ class AgentRegistry:
     def _check_approvals(self, name: str, agent: Agent) -> None:
         """Raises `ConfigurationError` for a second approvals agent, or if the agent needs one and the node has none."""
         node, needs = self._node, type(agent).behaviors.needs
-        if plays(agent, ApprovalDesk):
+        if implements(agent, ApprovalDesk):
             for other, cell in self.cells.items():
-                if plays(cell.agent, ApprovalDesk):
+                if implements(cell.agent, ApprovalDesk):
                     raise ConfigurationError(
                         f"node {node.name!r} already has the approvals agent {other!r}. Remove {name!r}."
                     )

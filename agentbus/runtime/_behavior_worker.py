@@ -136,7 +136,7 @@ class BehaviorWorker(ABC):
         refused.
         """
         if self.records.at_work:  # a message from a winner shows its buyer that it is still working
-            self.records.heard(inbound.frame.source, inbound.frame.epoch, self.host.name)
+            self.records.note_progress(inbound.frame.source, inbound.frame.epoch, self.host.name)
         if self._buckets is not None and inbound.engagement is None:  # an award was already admitted with its call
             admitted = self.admit(inbound)
             if admitted is None:

@@ -103,7 +103,7 @@ class End(NamedTuple):
     told: int
 
 
-Told = SentMessage | SentAnswer | End
+CauseRecord = SentMessage | SentAnswer | End
 _FIELDS = {kind: get_type_hints(kind) for kind in (SentMessage, SentAnswer, End)}
 
 
@@ -144,12 +144,12 @@ def _are_numbers(value: object) -> bool:
     return isinstance(value, list) and all(type(each) is int for each in cast("list[object]", value))
 
 
-def written(node: str, record: Told) -> bytes:
+def written(node: str, record: CauseRecord) -> bytes:
     """Encodes one record of a node's reply."""
     return json.dumps({"node": node, **record._asdict()}).encode()
 
 
-def read(body: bytes) -> tuple[str, Told] | None:
+def read(body: bytes) -> tuple[str, CauseRecord] | None:
     """Decodes a record and the name of its node. Returns None for anything else, because anyone may publish on the
     subject.
     """

@@ -32,7 +32,7 @@ UNCLAIMED_S = 0.1
 tasks, and has ended by then.
 """
 
-Told = Callable[[str, Exception], None]
+FailureCallback = Callable[[str, Exception], None]
 
 
 class LifecycleHooks:
@@ -56,14 +56,14 @@ class LifecycleHooks:
         self,
         host: AgentView,
         agent: Agent,
-        on_failure: Told,
-        broke: Told,
+        on_failure: FailureCallback,
+        broke: FailureCallback,
         hook_s: float,
         closing_s: float | None = None,
     ) -> None:
         self._host = host
         self._agent = agent
-        self._told = on_failure
+        self._on_failure = on_failure
         self._broke = broke
         self._hook_s = hook_s
         self._closing_s = hook_s if closing_s is None else closing_s
@@ -267,12 +267,12 @@ class LifecycleHooks:
             async with timer:
                 await work
         except Exception as error:
-            self._told(name, TimeoutError(f"not done within {self._closing_s:g} s") if timer.expired() else error)
+            self._on_failure(name, TimeoutError(f"not done within {self._closing_s:g} s") if timer.expired() else error)
         except asyncio.CancelledError:
             if self._crashed:
                 raise
             self._uncancel()
-            self._told(name, RuntimeError(f"{name} was cancelled from elsewhere"))
+            self._on_failure(name, RuntimeError(f"{name} was cancelled from elsewhere"))
 
     # -- the task itself -------------------------------------------------------------------------------------------
 

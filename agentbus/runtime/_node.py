@@ -45,7 +45,7 @@ from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
 from ..transports._interface import FrameGuard, LinkState, StreamLimits, Transport
-from ._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents, check_url, plays
+from ._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents, check_url, implements
 from ._agent_runner import AgentRunner
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
@@ -110,10 +110,10 @@ class Node(Speaker):
     __slots__ = (
         "__dict__",
         "__weakref__",
-        "_course",
         "_extensions",
         "_lanes",
         "_presence",
+        "_state",
         "_writers",
         "bus",
         "connections",
@@ -184,7 +184,7 @@ class Node(Speaker):
         self._services = {} if healing is False else upward.healing_services(healing, self._restart, identity)
         self._extensions: list[NodeExtension] = []
         self._log: upward.FilteringBoundLogger | None = None
-        self._course = NodeState(self.name, self._stop)
+        self._state = NodeState(self.name, self._stop)
         self._returned = False  # whether a background task has returned
 
     # -- lifecycle -----------------------------------------------------------------------------------------------------
@@ -207,7 +207,7 @@ class Node(Speaker):
             AgentStopped: an agent could not start. The node is stopped again.
         """
         check_duration("timeout_s", timeout_s)
-        self._course.begin()
+        self._state.begin()
         try:
             given = self._agents.items() if isinstance(self._agents, Mapping) else [(None, a) for a in self._agents]
             named = [(name, agent) for name, agent in given if not isinstance(agent, NodeExtension)]
@@ -217,20 +217,20 @@ class Node(Speaker):
             await self._transport.connect(timeout_s=timeout_s, watcher=self._on_link)
             nodes.add(self)
             self._open()
-            self._course.state = "running"
+            self._state.state = "running"
             self._hosted.describe_start(named)
             for name, service in self._services.items():
                 await self._hosted.add(service, name, None)
             # The approvals agent starts first, because other agents may need it.
-            for name, agent in sorted(named, key=lambda pair: not plays(pair[1], ApprovalDesk)):
+            for name, agent in sorted(named, key=lambda pair: not implements(pair[1], ApprovalDesk)):
                 await self._add(agent, name, None)
             self.bus.settled.set()
             self._stop_if_returned()
             await self._transport.flush()  # now the broker knows all subscriptions
         except BaseException as error:
             await self.stop()
-            if isinstance(error, Closed | NotConnected) and isinstance(self._course.given_up, RestartRequested):
-                raise self._course.given_up from None  # The restart has interrupted the start.
+            if isinstance(error, Closed | NotConnected) and isinstance(self._state.given_up, RestartRequested):
+                raise self._state.given_up from None  # The restart has interrupted the start.
             raise
         if self._identity is not None:
             self._identity.begin(self)
@@ -243,7 +243,7 @@ class Node(Speaker):
     @property
     def not_ready(self) -> str:
         """Why the node cannot take work now, or an empty string if it can."""
-        state = self._course.state
+        state = self._state.state
         if state in ("stopping", "stopped"):
             return "the node is stopping"
         if state != "running" or not self.bus.settled.is_set():
@@ -284,13 +284,13 @@ class Node(Speaker):
         Raises:
             Closed: the node's event loop has ended.
         """
-        if self._course.state == "stopped":
+        if self._state.state == "stopped":
             return
         if hasattr(self, "bus") and is_elsewhere(self.port) and self.bus.loop.is_running():
             await in_loop(self.port, self.stop)
             return
         # The stop cancels the handlers. If the caller is one of them, it must not wait for the stop.
-        end = self._course.end()
+        end = self._state.end()
         if not self._hosted.runs(asyncio.current_task()):
             try:
                 await asyncio.shield(end)
@@ -303,7 +303,7 @@ class Node(Speaker):
                 ) from error
 
     async def _stop(self) -> None:
-        began, self._course.state = self._course.state, "stopping"
+        began, self._state.state = self._state.state, "stopping"
         try:
             if began == "running":
                 await self._hosted.drain()
@@ -313,7 +313,7 @@ class Node(Speaker):
 
     async def abort(self) -> None:
         """Ends the node as a crash would, without replies or hooks. This is meant for tests and simulations."""
-        self._course.state = "stopping"
+        self._state.state = "stopping"
         self._hosted.abort()
         await self._close(crash=True)
 
@@ -324,7 +324,7 @@ class Node(Speaker):
         await self._connection.close(crash=crash)
         while self._extensions:
             await self._extensions.pop().detach()
-        self._course.ended()
+        self._state.ended()
 
     async def run(self) -> None:
         """Waits for SIGTERM, SIGINT or `stop`, then stops the node and returns.
@@ -335,14 +335,14 @@ class Node(Speaker):
                 the node must be restarted.
             Closed: the node was not started, or runs in another event loop.
         """
-        if not self._course.begun:
-            raise self._course.not_running()
-        if self._course.state == "running" and is_elsewhere(self.port):
+        if not self._state.begun:
+            raise self._state.not_running()
+        if self._state.state == "running" and is_elsewhere(self.port):
             raise OtherLoop(
                 f"node {self.name!r} belongs to another event loop. Start and run it in the same loop with "
                 "`async with node: await node.run()`"
             )
-        await self._course.wait(self.stop)
+        await self._state.wait(self.stop)
 
     # -- agents ----------------------------------------------------------------------------------------------------
 
@@ -392,7 +392,7 @@ class Node(Speaker):
         Raises:
             AgentNotFound: the node hosts no such agent.
         """
-        if self._course.state == "running" and is_elsewhere(self.port):
+        if self._state.state == "running" and is_elsewhere(self.port):
             await in_loop(self.port, partial(self.remove, name))
             return
         await self._hosted.remove(self._cell(name))
@@ -401,11 +401,11 @@ class Node(Speaker):
         """Registers an agent that provides a service to the node: a `PeerProvider`, an `ApprovalDesk` or a
         `Watcher`.
         """
-        if plays(agent, Watcher):
+        if implements(agent, Watcher):
             self.bus.watch(agent)
-        if not self._peers_given and plays(agent, PeerProvider):
+        if not self._peers_given and implements(agent, PeerProvider):
             self.peers = agent.peer_view(self._presence)
-        if plays(agent, ApprovalDesk):
+        if implements(agent, ApprovalDesk):
             self.approvals = agent
 
     def _key_holders(self) -> Sequence[object]:
@@ -488,7 +488,7 @@ class Node(Speaker):
             Closed: the node has not started.
         """
         if not hasattr(self, "bus"):
-            raise self._course.not_running()
+            raise self._state.not_running()
         counters = self.bus.counters
         return NodeStatistics(
             name=self.name,
@@ -516,7 +516,7 @@ class Node(Speaker):
         return self._cell(name).statistics()
 
     def _cell(self, name: str) -> AgentRunner:
-        if self._course.state == "new":
+        if self._state.state == "new":
             raise AgentNotFound(f"node {self.name!r} hosts no agent yet: start it first with `async with`")
         return self._hosted.find(name)
 
@@ -549,26 +549,26 @@ class Node(Speaker):
             return
         others = [cell for cell in self.cells.values() if healer is None or not cell.agent.__agentbus_service__]
         if escalate or all(cell.state == "failed" for cell in others):
-            self._course.give_up(error)
+            self._state.give_up(error)
 
     def _restart(self, agent: str, reason: str) -> None:
         """Stops the node because its healer has asked for a restart."""
-        if self._course.state == "running" and not self._course.ending:
+        if self._state.state == "running" and not self._state.ending:
             error = RestartRequested(f"{f'agent {agent!r}' if agent else 'the node'} must be restarted: {reason}")
             self.log.error("the node stops, because it must be restarted", agent=agent, why=reason)
-            self._course.give_up(error)
-            self._course.end()
+            self._state.give_up(error)
+            self._state.end()
 
     def _stop_if_returned(self) -> None:
         """Stops the node if a background task has returned, but not before all agents have started."""
-        if self._returned and self.bus.settled.is_set() and self._course.state == "running":
-            self._course.end()
+        if self._returned and self.bus.settled.is_set() and self._state.state == "running":
+            self._state.end()
 
     def _on_link(self, state: LinkState, why: str) -> None:
         if state is LinkState.CONNECTED:
             self.connections += 1
             self._connection.check_setup()
-        expected = state in (LinkState.CONNECTED, LinkState.CONNECTING) or self._course.state in ("stopping", "stopped")
+        expected = state in (LinkState.CONNECTED, LinkState.CONNECTING) or self._state.state in ("stopping", "stopped")
         (self.log.info if expected else self.log.warning)("link", state=state.value, why=why)
 
     def _living(self, name: str) -> int:
@@ -588,8 +588,8 @@ class Node(Speaker):
     # -- sending -------------------------------------------------------------------------------------------------------
 
     def _port(self) -> Port:
-        if self._course.state != "running":
-            raise self._course.not_running()
+        if self._state.state != "running":
+            raise self._state.not_running()
         return self.port
 
     def _peers(self) -> PeerView:

@@ -38,7 +38,7 @@ PLAIN_BURST = 64
 """The cost that may be sent to a plain NATS client in one burst."""
 JOINED = 65536
 """The largest number of chunks in a joined reply. It also ends an endless stream of empty chunks."""
-UNHEARD = 4096
+MAX_UNWANTED_CHUNKS = 4096
 """The number of chunks after which a generator is stopped if nobody wants its reply."""
 LOOK = 16
 """The number of chunks between two checks of the clock."""
@@ -121,7 +121,7 @@ class ReplyStreamWriter(ABC):
             raise TypeError(f"{name} yielded {what}, not a {full_name(kind)}: write `yield {kind.__name__}(...)`")
 
     @property
-    def heard(self) -> bool:
+    def has_sent_chunks(self) -> bool:
         """Whether the requester has been sent any chunks."""
         return self.parts > 0
 
@@ -281,15 +281,15 @@ class JoiningStreamWriter(ReplyStreamWriter):
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
-        self._said: list[Message] = []
+        self._chunks: list[Message] = []
         self._size = 0
-        self._told_s = float("-inf")
+        self._heartbeat_sent_s = float("-inf")
 
     async def give(self, parts: AsyncIterator[Message]) -> Message | StreamedResult:
-        self._said, self._size = [], 0
+        self._chunks, self._size = [], 0
         await super().give(parts)
         assert self.spec.join is not None
-        return self.spec.join(self._said)
+        return self.spec.join(self._chunks)
 
     async def _say(self, part: Message) -> None:
         bus, frame = self.host.port.bus, self.inbound.frame
@@ -300,17 +300,17 @@ class JoiningStreamWriter(ReplyStreamWriter):
                 f"the answer of {self.spec.name!r} exceeds the limit for one message ({most} bytes). Read it "
                 "with `stream`."
             )
-        self._said.append(part)
+        self._chunks.append(part)
         self.parts += 1
         if frame.asking is not None and frame.asking.queue_ms:  # each chunk restarts the timeout
             now = bus.loop.time()
             self.handling.until_s = now + frame.deadlines_ms[self.index] / 1000
-            if now - self._told_s >= BEAT_S:
-                self._told_s = now
+            if now - self._heartbeat_sent_s >= BEAT_S:
+                self._heartbeat_sent_s = now
                 bus.pending.tell_soon()
 
     @property
-    def heard(self) -> bool:
+    def has_sent_chunks(self) -> bool:
         return False
 
     def _end(self) -> None: ...
@@ -324,7 +324,7 @@ class DiscardingStreamWriter(ReplyStreamWriter):
             self.parts += 1
             if not self.parts % LOOK:
                 await asyncio.sleep(0)
-            if self.parts == UNHEARD:
+            if self.parts == MAX_UNWANTED_CHUNKS:
                 return
 
     async def _say(self, part: Message) -> None:

@@ -240,7 +240,7 @@ class RequestWorker(BehaviorWorker):
     def _spoken(self, reply: object, handling: HandlerTask) -> None:
         """Ends a streaming reply. Raises `TypeError` if the handler returned a wrong value instead of streaming."""
         speech = handling.speech
-        forgotten = reply is None and isinstance(speech, ReplyStreamWriter) and speech.heard
+        forgotten = reply is None and isinstance(speech, ReplyStreamWriter) and speech.has_sent_chunks
         if not isinstance(speech, ReplyStreamWriter) or not (forgotten or isinstance(reply, StreamedResult)):
             raise self._wrong_type(reply)
         if (

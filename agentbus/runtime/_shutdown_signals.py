@@ -41,8 +41,8 @@ def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
     key = object()
     _waiting[key] = (loop, stop)  # before the handlers are set, so that each of them finds it
     for number in SIGNALS:
-        if signal.getsignal(number) is not _heard:
-            _before[number] = signal.signal(number, _heard)
+        if signal.getsignal(number) is not _on_signal:
+            _before[number] = signal.signal(number, _on_signal)
 
     def end() -> None:
         if _waiting.pop(key, None) is None or _waiting:
@@ -54,7 +54,7 @@ def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
     return end
 
 
-def _heard(number: int, frame: FrameType | None) -> None:
+def _on_signal(number: int, frame: FrameType | None) -> None:
     for loop, stop in list(_waiting.values()):
         with suppress(RuntimeError):  # that loop has been closed
             loop.call_soon_threadsafe(stop)
@@ -71,7 +71,7 @@ def _raises(handler: Any) -> bool:
 
 def _restore() -> None:
     for number, before in _before.items():
-        if signal.getsignal(number) is _heard:  # otherwise the program has installed another handler
+        if signal.getsignal(number) is _on_signal:  # otherwise the program has installed another handler
             signal.signal(number, signal.SIG_DFL if before is None else before)
     _before.clear()
 

@@ -157,7 +157,7 @@ class _NodeChannel:
         time.sleep(GRACE_S)
         os._exit(1)
 
-    def heard(self, *_: object) -> None:
+    def on_signal(self, *_: object) -> None:
         """Handles a signal, which is ignored unless the node is gone."""
         if self.gone:
             raise SystemExit
@@ -176,7 +176,7 @@ def main() -> None:
     pipe = Connection(int(sys.argv[1]))
     asker = _NodeChannel(pipe)
     for number in SIGNALS:
-        signal.signal(number, asker.heard)
+        signal.signal(number, asker.on_signal)
     os.register_at_fork(after_in_child=_default_signals)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)  # the parent blocked them before starting us
     with suppress(EOFError, OSError):

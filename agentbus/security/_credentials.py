@@ -216,7 +216,7 @@ class Credentials:
             "enrolment": b64encode(self.enrolment).decode(),
             "realm": self.realm.as_json(),
             "epoch_set": b64encode(self.epoch_set).decode(),
-            "reentry": told_reentry(self.reentry),
+            "reentry": reentry_as_json(self.reentry),
         }
         write_secret(path, json.dumps(data, indent=1) + "\n")
 
@@ -255,13 +255,13 @@ class Credentials:
         return found
 
 
-def told_reentry(reentry: Reentry | None) -> list[str] | None:
+def reentry_as_json(reentry: Reentry | None) -> list[str] | None:
     """Convert re-entry credentials to JSON data."""
     return None if reentry is None else [reentry.jwt, b64encode(reentry.enrolment).decode()]
 
 
 def reentry_of(data: Any) -> Reentry | None:
-    """Convert the result of `told_reentry` back. Raises `TypeError` or `ValueError`."""
+    """Convert the result of `reentry_as_json` back. Raises `TypeError` or `ValueError`."""
     if data is None:
         return None
     jwt, enrolment = data

@@ -123,7 +123,7 @@ class ShardScheduler(Generic[S]):
         if tasks:
             await asyncio.wait(tasks)
         for task in self._tasks:
-            self._heard(task)
+            self._log_task_error(task)
         if self._leases is not None:
             await self._leases.close()
 
@@ -230,7 +230,7 @@ class ShardScheduler(Generic[S]):
         self._put_down(shard, "acquired again")
         task = asyncio.get_running_loop().create_task(holding.run(), name=f"{ctx.me}: shard {shard}")
         self._holdings[shard] = (holding, task)
-        task.add_done_callback(self._heard)
+        task.add_done_callback(self._log_task_error)
         self._report_due_s = ctx.now()
 
     def _lost(self, key: str, reason: str) -> None:
@@ -254,7 +254,7 @@ class ShardScheduler(Generic[S]):
         with suppress(Fenced):
             task.result()
 
-    def _heard(self, task: asyncio.Task[None]) -> None:
+    def _log_task_error(self, task: asyncio.Task[None]) -> None:
         """Log the error of a finished task if no tick will raise it."""
         error = None if task.cancelled() else task.exception()
         looked_at = not self._closed and any(held is task for _, held in self._holdings.values())

@@ -12,7 +12,7 @@ from ._stream_specs import STORAGE_S, UPLINK_S, StreamState
 EXPECTED_STREAM = "Nats-Expected-Stream"
 NO_STREAM = "agentbus.probe"
 """The stream that a probe expects. No stream can have this name, so a probe is never stored."""
-HEARD_S = 3.0
+INTERRUPTED_AFTER_S = 3.0
 """Seconds of silence after which a source counts as interrupted. An idle source sends a heartbeat every second."""
 
 
@@ -28,7 +28,7 @@ class SourceState(NamedTuple):
     @property
     def active(self) -> bool:
         """Whether the stream is in contact with the source."""
-        return self.silent_s < HEARD_S
+        return self.silent_s < INTERRUPTED_AFTER_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

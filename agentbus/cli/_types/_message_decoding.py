@@ -170,9 +170,9 @@ class DecodedMessage:
         to = f" to request {self.answers}" if self.answers else ""
         if self.parts is not None:
             return f"end of the answer{to}, parts: {self.parts}"
-        return f"part {self.part}{to}  {self._said()}" if self.part else self._said()
+        return f"part {self.part}{to}  {self._content_text()}" if self.part else self._content_text()
 
-    def _said(self) -> str:
+    def _content_text(self) -> str:
         if not self.note:
             own = self.type.startswith(_OWN) and type_in(self.subject) != self.type
             text = json_text(self.message)

@@ -177,7 +177,7 @@ def _request(arguments: Namespace) -> int:
     from agentbus.security.enroller._one_time_tokens import write_application
 
     pair, realm = KeyPair.load(arguments.key), Credentials.load(arguments.joiner).realm.realm
-    wanted = _said(arguments, pair)
+    wanted = _wanted_from_options(arguments, pair)
     write_application(arguments.file, pair, wanted, realm)
     tell(arguments, {"request": str(arguments.file), **_asked(wanted, realm)})
     return 0
@@ -354,10 +354,10 @@ def _wanted(arguments: Namespace, pair: KeyPair) -> Wanted:
         if wanted.key != pair.key:
             raise UsageError("the request was made for another key. Give that key with --key")
         return wanted
-    return _said(arguments, pair)
+    return _wanted_from_options(arguments, pair)
 
 
-def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
+def _wanted_from_options(arguments: Namespace, pair: KeyPair) -> Wanted:
     """Return the enrolment that the options request."""
     from agentbus.security.realm._identity_issuer import Wanted
 

@@ -100,7 +100,7 @@ class ReplicaProtocol:
 
     # -- receiving -------------------------------------------------------------------------------------------------
 
-    def _is_heard(self, inbound: Inbound) -> bool:
+    def _is_acceptable(self, inbound: Inbound) -> bool:
         """Return whether a message comes from another node, and is signed if the realm requires that."""
         inbox = inbound.inbox
         if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox:
@@ -124,18 +124,18 @@ class ReplicaProtocol:
         self._take(inbound, self._bus.inbox)
 
     def _take(self, inbound: Inbound, to: str) -> None:
-        if self._is_heard(inbound):
+        if self._is_acceptable(inbound):
             for payload in inbound.frame.payloads:
                 number, store, keys = decode_ask(payload)
                 self._listener.asked(inbound.inbox, InventoryQuery(number, keys, to), store)
 
     def _reported(self, inbound: Inbound) -> None:
-        if self._is_heard(inbound):
+        if self._is_acceptable(inbound):
             for payload in inbound.frame.payloads:
                 self._listener.reported(inbound.inbox, decode_report(payload))
 
     def _requested(self, inbound: Inbound) -> None:
-        if self._is_heard(inbound):
+        if self._is_acceptable(inbound):
             for payload in inbound.frame.payloads:
                 number, items = decode_want(payload)
                 self._listener.wanted(ReplicaRequest(number, inbound.inbox, items))

@@ -41,13 +41,13 @@ class _ReplicaWaiter:
     def __init__(self, root: Cid, progress: Progress | None) -> None:
         self._root = root
         self._progress = progress
-        self._told = (0, 0)
+        self._reported_progress = (0, 0)
 
     def has_enough(self, copies: ReplicationMachine) -> bool:
         count = copies.count(self._root)
-        if count != self._told and self._progress is not None:
+        if count != self._reported_progress and self._progress is not None:
             self._progress(*count)
-        self._told = count
+        self._reported_progress = count
         return count[0] >= count[1]
 
 
@@ -88,7 +88,7 @@ class Replicas:
         self._talk = ReplicaProtocol(port, self)
         self._copying = ReplicaFetcher(exchange, port, self._came, self._failed)
         self._log = get_logger("agentbus", realm=self._realm, node=port.bus.node)
-        self._told = False
+        self._shortage_logged = False
         self._keeping = StoreSync(store, self._realm, self._made)
         self._early: list[Callable[[], None]] = []
         self._waiting: dict[asyncio.Future[None], _ReplicaWaiter] = {}
@@ -270,8 +270,8 @@ class Replicas:
             self._begin(self._try(self._keeping.keep(effect.item)))
         elif not isinstance(effect, ReplicaShortage):
             self._begin(self._try(self._keeping.release(effect.item)))
-        elif not self._told:
-            self._told = True
+        elif not self._shortage_logged:
+            self._shortage_logged = True
             self._log.warning(
                 "too few nodes have their own store. More copies will be made when further nodes join",
                 cid=str(effect.item.root),

@@ -30,17 +30,17 @@ class AccessTimes:
         self._index = index
         self._now_us = now_us
         self._noted: dict[Cid, None] = {}
-        self._told_us = now_us()
+        self._flushed_us = now_us()
 
     def note(self, cid: Cid) -> None:
         """Record that a block was read."""
         self._noted[cid] = None
-        if len(self._noted) >= NOTED or self._now_us() - self._told_us >= EVERY_US:
+        if len(self._noted) >= NOTED or self._now_us() - self._flushed_us >= EVERY_US:
             self.tell()
 
     def tell(self) -> None:
         """Write the access times to the index, where the stored time is older than `EVERY_US`."""
-        now_us = self._told_us = self._now_us()
+        now_us = self._flushed_us = self._now_us()
         noted, self._noted = self._noted, {}
         if not noted:
             return

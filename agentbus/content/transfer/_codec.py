@@ -59,7 +59,7 @@ class PieceRequest:
         root: The content that the pieces belong to.
         token: The prefix of the last token in the subjects of the replies.
         first: The number of the first piece.
-        heard: The sender's multicast acknowledgement, or None if it does not receive multicasts.
+        ack: The sender's multicast acknowledgement, or None if it does not receive multicasts.
         more: Whether more requests will follow.
         rejected: A block from this holder that did not match its address.
     """
@@ -68,7 +68,7 @@ class PieceRequest:
     token: str
     first: int
     pieces: tuple[Piece, ...]
-    heard: MulticastAck | None = None
+    ack: MulticastAck | None = None
     more: bool = False
     rejected: Cid | None = None
 

@@ -48,7 +48,7 @@ class Source:
         asked: The pending pieces, by number.
         parts: The blocks assigned to this holder that still have pieces to request.
         number: The number of the next piece.
-        heard_s: When the last piece arrived.
+        last_received_s: When the last piece arrived.
         answered_s: The request time of the newest unicast piece that has arrived.
         probe: The size of a late piece to request again regardless of the window, or 0.
         probed_s: When the last probe was scheduled.
@@ -58,8 +58,8 @@ class Source:
     __slots__ = (
         "answered_s",
         "asked",
-        "heard_s",
         "inbox",
+        "last_received_s",
         "late_s",
         "number",
         "pace",
@@ -76,7 +76,7 @@ class Source:
         self.asked: dict[int, PendingPiece] = {}
         self.parts: deque[PartialBlock] = deque()
         self.number = number
-        self.heard_s = now
+        self.last_received_s = now
         self.answered_s = self.probed_s = self.late_s = 0.0
         self.probe = 0
 

@@ -91,7 +91,7 @@ class Fetch:
         self._keeper: BlockWriter | None = None
         self._ear: MulticastReceiver | None = None
         self._news = asyncio.Event()
-        self._told: deque[tuple[str, ProviderRecord]] = deque()
+        self._pending_holders: deque[tuple[str, ProviderRecord]] = deque()
         self._early: list[Block] = []  # Blocks that arrived before the store was ready.
         self._readers: tuple[str, ...] = ()
         self._wanted: dict[Cid, list[asyncio.Future[bytes | None]]] = {}
@@ -168,7 +168,9 @@ class Fetch:
         if len(self.holders) < KNOWN:
             self.holders[inbox] = told
         if self._keeper is None or common(self._readers, told.readers) != self._readers:
-            self._told.append((inbox, told))  # Fetch nothing from this holder until the copy has its restrictions.
+            self._pending_holders.append(
+                (inbox, told)
+            )  # Fetch nothing from this holder until the copy has its restrictions.
             self._news.set()
         else:
             self._admit(inbox, told)
@@ -244,7 +246,7 @@ class Fetch:
             sizing.add_done_callback(lambda task: (task.cancelled() or task.exception(), self._news.set()))
         try:
             while len(download) or not keeper.over:
-                await self._admit_told(store, number)
+                await self._admit_pending_holders(store, number)
                 for checked in keeper.checked():
                     self._checked(checked)
                 self._want_demanded()
@@ -265,10 +267,10 @@ class Fetch:
                 sizing.cancel()
         await keeper.finish(self.root)
 
-    async def _admit_told(self, store: BlockStore, number: int) -> None:
+    async def _admit_pending_holders(self, store: BlockStore, number: int) -> None:
         """Admits the holders that have answered, after the copy has taken on their terms."""
-        while self._told:
-            inbox, provider = self._told.popleft()
+        while self._pending_holders:
+            inbox, provider = self._pending_holders.popleft()
             readers = common(self._readers, provider.readers)
             if readers != self._readers:
                 await asyncio.to_thread(store.restrict, number, readers)
@@ -298,9 +300,9 @@ class Fetch:
         known = await asyncio.to_thread(lambda: _known(self._desk.store(), self.root, realm))
         if known is not None:
             return known
-        while not self._told:
+        while not self._pending_holders:
             await self._wait()
-        inbox, provider = self._told.popleft()
+        inbox, provider = self._pending_holders.popleft()
         self._readers = tuple(sorted(provider.readers))
         if not self.lazy or self.root in self._wanted:
             self._download.want(self.root)  # The root can arrive while the store prepares the tree.

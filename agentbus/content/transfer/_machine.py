@@ -207,7 +207,7 @@ class Download:
         source = self.sources.get(inbox)
         if source is not None:
             source.pace.came += piece.length
-            source.heard_s = now
+            source.last_received_s = now
         part = self._parts.get(piece.cid)
         if part is None or part.alone:
             return None
@@ -223,7 +223,7 @@ class Download:
         return self._came(part, block, not piece.at)
 
     def _answered(self, source: Source, asked: PendingPiece, now: float) -> None:
-        source.heard_s = now
+        source.last_received_s = now
         source.answered_s = max(source.answered_s, asked.asked_s)
         source.pace.take(asked.piece.length, now - asked.asked_s, asked.came, full=asked.full)
 

@@ -54,16 +54,16 @@ class MulticastSubscriber:
 
     Attributes:
         since: The position of the stream when the receiver joined.
-        heard: The position that the receiver has acknowledged.
-        room: How far beyond `heard` the holder may send.
-        told_s: The time of the last acknowledgement.
+        ack_position: The position that the receiver has acknowledged.
+        room: How far beyond `ack_position` the holder may send.
+        acked_s: The time of the last acknowledgement.
         behind_s: The time since which the receiver has held up the others, or 0.0.
     """
 
     since: int
-    heard: int
+    ack_position: int
     room: int
-    told_s: float
+    acked_s: float
     behind_s: float = 0.0
 
 
@@ -88,9 +88,9 @@ class MulticastSender:
         if listener is None:
             self._listeners[receiver] = MulticastSubscriber(self.sent, self.sent, room, now)
             return
-        listener.heard = max(listener.heard, min(ack_position, self.sent))
+        listener.ack_position = max(listener.ack_position, min(ack_position, self.sent))
         listener.room = room
-        listener.told_s = now
+        listener.acked_s = now
 
     def leave(self, receiver: str) -> None:
         """Remove a receiver from the multicast."""
@@ -120,9 +120,9 @@ class MulticastSender:
                 return DeliveryMode.ALONE  # No other late receiver lacks the piece.
         held_up = False
         for other, listener in list(self._listeners.items()):
-            if now - listener.told_s > GONE_S:
+            if now - listener.acked_s > GONE_S:
                 del self._listeners[other]
-            elif self.sent + ahead - listener.heard <= listener.room:
+            elif self.sent + ahead - listener.ack_position <= listener.room:
                 listener.behind_s = 0.0
             else:
                 listener.behind_s = listener.behind_s or now
@@ -161,8 +161,8 @@ class MulticastReceiver:
 
     def __init__(self, bus: Bus, root: Cid, take: Callable[[MulticastPiece, bytes], None]) -> None:
         self._take = take
-        self._heard: dict[str, int] = {}
-        self._told: dict[str, MulticastAck] = {}
+        self._positions: dict[str, int] = {}
+        self._last_acks: dict[str, MulticastAck] = {}
         self._loop = bus.loop
         self._meter = MulticastWindow(bus.loop.time())
         pattern = shared_subject(bus.subjects, root)
@@ -178,20 +178,20 @@ class MulticastReceiver:
         """Return the acknowledgement for a request to a holder, or None after `close`."""
         if self._subscription is None:
             return None
-        ack = self._told[inbox] = MulticastAck(self._heard.get(inbox, 0), self._meter.room)
+        ack = self._last_acks[inbox] = MulticastAck(self._positions.get(inbox, 0), self._meter.room)
         return ack
 
     def behind(self, inbox: str) -> bool:
         """Return whether a holder needs an acknowledgement even though there is nothing to request."""
-        last_ack = self._told.get(inbox)
+        last_ack = self._last_acks.get(inbox)
         if self._subscription is None or last_ack is None:
             return False
-        return self._heard.get(inbox, 0) - last_ack.position > last_ack.room // 4
+        return self._positions.get(inbox, 0) - last_ack.position > last_ack.room // 4
 
     def _receive(self, subject: str, data: bytes, reply: str, headers: Headers | None) -> None:
         shared = read_shared(subject, data)
-        if shared is None or (shared.inbox not in self._heard and len(self._heard) >= MOST_HOLDERS):
+        if shared is None or (shared.inbox not in self._positions and len(self._positions) >= MOST_HOLDERS):
             return
-        self._heard[shared.inbox] = max(shared.position, self._heard.get(shared.inbox, 0))
+        self._positions[shared.inbox] = max(shared.position, self._positions.get(shared.inbox, 0))
         self._meter.add(len(data), self._loop.time())
         self._take(shared, data)

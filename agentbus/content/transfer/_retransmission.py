@@ -25,13 +25,13 @@ SLOW_S = 1.0
 
 def is_silent(source: Source, now: float, *, only: bool) -> bool:
     """Return whether a holder has sent nothing for too long. `only` means that there is no other holder."""
-    if source.probed_s > source.heard_s:
+    if source.probed_s > source.last_received_s:
         since_s = source.late_s
     elif source.asked:
         since_s = next(iter(source.asked.values())).asked_s
     else:
         return False
-    return now - max(source.heard_s, since_s) > (ONLY_S if only else SILENT_S)
+    return now - max(source.last_received_s, since_s) > (ONLY_S if only else SILENT_S)
 
 
 def forget_lost(source: Source, now: float) -> None:
@@ -48,7 +48,7 @@ def probe(source: Source, now: float) -> None:
         return
     number, oldest = next(iter(source.asked.items()))
     if now - max(oldest.asked_s, source.probed_s) > PROBE_S:
-        if source.probed_s <= source.heard_s:
+        if source.probed_s <= source.last_received_s:
             source.late_s = oldest.asked_s
         source.probed_s = now
         source.probe = oldest.piece.length

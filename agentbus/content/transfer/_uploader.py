@@ -152,7 +152,7 @@ class Uploader:
                 return
             asker = self._askers[subject] = _Upload(subject, request.root, inbound)
         asker.inbound, asker.more = inbound, request.more
-        ack_position = request.heard.position if request.heard is not None else 0
+        ack_position = request.ack.position if request.ack is not None else 0
         for number, piece in enumerate(request.pieces, request.first):
             if asker.waiting >= 2 * MOST:  # A correct downloader never requests this much.
                 return
@@ -193,7 +193,7 @@ class Uploader:
     def _hear(self, subject: str, request: PieceRequest) -> None:
         """Record whether a downloader receives the multicast, and its acknowledgement."""
         sharing = self._shared.get(request.root)
-        if request.heard is None:
+        if request.ack is None:
             if sharing is not None:
                 sharing.leave(subject)
                 if not len(sharing):
@@ -203,7 +203,7 @@ class Uploader:
             if len(self._shared) >= SHARED:
                 del self._shared[next(iter(self._shared))]
             sharing = self._shared[request.root] = MulticastSender()
-        sharing.tell(subject, *request.heard, self._bus.loop.time())
+        sharing.tell(subject, *request.ack, self._bus.loop.time())
 
     async def _send(self) -> None:
         """Serve all downloads round-robin."""

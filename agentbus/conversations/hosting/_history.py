@@ -90,27 +90,29 @@ class NativeHistory:
         self._framework = framework
         self._format = form
         self._original = session.said
-        self._said: Sequence[Said] = [each for each in session.said if not each.pinned]
+        self._messages: Sequence[Said] = [each for each in session.said if not each.pinned]
 
     async def load_images(self, new: Sequence[Image]) -> None:
         """Load the images of the earlier turns, and add those of the question."""
-        loaded = await self.session.attachments.loaded(self._said)
+        loaded = await self.session.attachments.loaded(self._messages)
         self.images = [*(image for each in loaded for image in each.images), *new]
         if self.session.supplied:
-            self._said = repaired([*loaded, Said("user", "")])[:-1]
+            self._messages = repaired([*loaded, Said("user", "")])[:-1]
 
     def question(self, text: str) -> str:
         """Return the question. It includes the client's messages if the adapter cannot convert them."""
-        plain = [*self.pinned, *(self._said if self.session.supplied else ())]
+        plain = [*self.pinned, *(self._messages if self.session.supplied else ())]
         return text if self._format else with_transcript(text, [f"{each.role}: {each.text}" for each in plain])
 
     def read(self) -> tuple[list[Any], Any]:
         """Return the messages and the state. Raises `ValueError` if another framework has stored them."""
         form, supplied = self._format, self.session.supplied
         plain = (
-            [form.dump(form.plain(each)) for each in (*self.pinned, *(self._said if supplied else ()))] if form else []
+            [form.dump(form.plain(each)) for each in (*self.pinned, *(self._messages if supplied else ()))]
+            if form
+            else []
         )
-        records = [] if supplied else [self._record(each) for each in self._said]
+        records = [] if supplied else [self._record(each) for each in self._messages]
         state = next((each["state"] for each in records if "state" in each), None)
         self.progress = next((each["progress"] for each in records if "progress" in each), dict[str, Any]())
         return [*plain, *(each["message"] for each in records if "message" in each)], state
@@ -125,10 +127,10 @@ class NativeHistory:
 
     def shorten(self) -> bool:
         """Leave out the older half of the turns, and return whether there were any. This stores nothing."""
-        starts = [position for position, each in enumerate(self._said) if each.role == "user"]
+        starts = [position for position, each in enumerate(self._messages) if each.role == "user"]
         if starts:
-            first = [*starts, len(self._said)][(len(starts) + 1) // 2]
-            self._said = [each for at, each in enumerate(self._said) if at >= first or each.role == "system"]
+            first = [*starts, len(self._messages)][(len(starts) + 1) // 2]
+            self._messages = [each for at, each in enumerate(self._messages) if at >= first or each.role == "system"]
         return bool(starts)
 
     def is_stored(self) -> bool:

@@ -41,13 +41,13 @@ class TurnFitting:
         history.session.summarize = self._summarize
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[str, None]:
         """See `Provider`. The messages are sent as one text, because the framework's own tool calls are not at hand."""
         if self.ask is None:
             raise LookupError("the turn has called no model that could write the summary")
         try:
-            yield await self.ask("\n\n".join(f"{each.role}: {each.text}" for each in said))
+            yield await self.ask("\n\n".join(f"{each.role}: {each.text}" for each in messages))
         except Exception as error:
             raise self._costs.model_error(error) or error from None
 

@@ -59,7 +59,7 @@ class AnswerRecorder:
         self._write("")
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer, and record it when it ends or the reader stops."""
         now = asyncio.get_running_loop().time
@@ -72,9 +72,9 @@ class AnswerRecorder:
             answer.append((round(at - before + more_s, 6), piece))
             before = at
 
-        question = question_of(self._name, said, offers, options)
+        question = question_of(self._name, messages, offers, options)
         try:
-            async with aclosing(self._answering(said, offers, longest, options)) as pieces:
+            async with aclosing(self._answering(messages, offers, longest, options)) as pieces:
                 async for piece in pieces:
                     if piece != AnswerProgress(0):
                         note(_written(piece))

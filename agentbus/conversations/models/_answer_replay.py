@@ -71,10 +71,10 @@ class Replay:
                     self._by_signatures.setdefault(_signatures_key(valid), recorded)
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, options: Options = DEFAULTS
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[AnswerPiece, None]:
         """The recorded answer. Raises the error with which it ended, or `NotRecorded`."""
-        question = question_of(self._name, said, offers, options)
+        question = question_of(self._name, messages, offers, options)
         key = _key(question)
         recorded = (
             self._recorded.get(key) or self._repaired.get(key) or self._by_signatures.get(_signatures_key(question))

@@ -132,14 +132,14 @@ class OpenModel:
         self._turn = asyncio.Lock()
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer as strings, tool calls and, if it is known, the usage.
 
         A reader that stops early must close the generator, for example with `contextlib.aclosing`.
 
         Args:
-            said: The history, oldest message first.
+            messages: The history, oldest message first.
             offers: The tools that the model may call.
             longest: The maximum tokens of the answer, if this is below the model's own limit. Functions and recordings
                 ignore it.
@@ -155,7 +155,7 @@ class OpenModel:
         characters = SurrogateJoiner()
         timeout_s = min(filter(None, (options.timeout_s, self._timeout_s)), default=TIMEOUT_S if self._server else 0.0)
         options = replace(options, settings={**self._settings, **options.settings}, timeout_s=timeout_s)
-        async with aclosing(self._answering(said, offers, longest, options)) as pieces:
+        async with aclosing(self._answering(messages, offers, longest, options)) as pieces:
             begun = False
             while (piece := await _next(pieces, timeout_s, begun=begun)) is not None:
                 begun = True

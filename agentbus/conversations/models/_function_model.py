@@ -41,11 +41,11 @@ class FunctionModel:
         self._function = function
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, _options: Options = DEFAULTS
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, _options: Options = DEFAULTS
     ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the function's answer. Its errors propagate, and an invalid value raises `ConfigurationError`."""
         calls = 0
-        async with aclosing(results(self._function, messages_of(said), tools_of(offers))) as pieces:
+        async with aclosing(results(self._function, messages_of(messages), tools_of(offers))) as pieces:
             async for piece in pieces:
                 if isinstance(piece, Mapping):
                     yield call_of(cast("Mapping[str, Any]", piece), calls)

@@ -77,7 +77,7 @@ class OpenAIModel:
         self._connecting = asyncio.Lock()
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+        self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer: a string or `AnswerProgress` for each chunk, then the usage (if reported) and the tool
         calls.
@@ -91,7 +91,7 @@ class OpenAIModel:
         client = await self.connect()
         longest = min(filter(None, (longest, self._longest)), default=0)
         assembly = AnswerAssembler(self._identity, longest, structured=options.schema is not None)
-        request = ChatRequest(said, offers, options, self._identity)
+        request = ChatRequest(messages, offers, options, self._identity)
         async with await self._ask(client, request, longest, options.timeout_s) as stream:
             await _check_kind(stream)
             limit = EventLimit(stream.response)

@@ -186,7 +186,7 @@ class ChatRequest:
     def __init__(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], options: Options, identity: str
     ) -> None:
-        self._said = messages
+        self._messages = messages
         self._extras = [Fields.decode(each.extra, identity) for each in messages]
         self._offers = offers
         self._options = options
@@ -195,7 +195,9 @@ class ChatRequest:
 
     def body(self, dialect: Dialect) -> Form:
         """All fields except ``model`` and ``stream``."""
-        pairs = zip(messages_of(list(_portable(self._said, short_ids=dialect.short_ids))), self._extras, strict=True)
+        pairs = zip(
+            messages_of(list(_portable(self._messages, short_ids=dialect.short_ids))), self._extras, strict=True
+        )
         messages = [extra.added_to(each, dialect.omitted) if extra else each for each, extra in pairs]
         body: Form = {"messages": list(map(_with_reasoning, messages)) if dialect.reasoning else messages}
         if self._offers:

@@ -99,7 +99,7 @@ class HistoryStore:
             mine = replace(head, turn=self._turn, changed_s=self._clock())
             value = encode_head(mine)
             try:
-                with _said_what_to_delete():
+                with _advice_when_full():
                     if entry is None:
                         self._revision = await self._store.create(self._key, value, ttl_s=self._keep_s)
                     else:
@@ -139,7 +139,7 @@ class HistoryStore:
         assert self._pending is not None
         write, head, last = self._pending
         try:
-            with _said_what_to_delete():
+            with _advice_when_full():
                 self._revision = (await write.send())[-1]
         except Conflict:
             raise self._lost() from None
@@ -200,7 +200,7 @@ class MemoryHistory:
 
 
 @contextmanager
-def _said_what_to_delete() -> Generator[None]:
+def _advice_when_full() -> Generator[None]:
     """Add advice on freeing space to a `StorageFull`."""
     try:
         yield

@@ -74,7 +74,7 @@ SUMMARY_S = 60.0
 class _State:
     """The stored messages and their size in bytes."""
 
-    said: tuple[Said, ...] = ()
+    messages: tuple[Said, ...] = ()
     size: int = 0
 
 
@@ -122,7 +122,7 @@ class Session:
 
         Every tool call has a result, except that the calls in the model's latest message may still lack their results.
         """
-        return self._state.said
+        return self._state.messages
 
     async def restore(self) -> None:
         """Load the history, and add a placeholder result for each tool call that an interrupted turn left open.
@@ -136,7 +136,7 @@ class Session:
         self._found = self._archive.head
         self._state = _State(decode(data, f"session {self.name!r}"), len(data))
         lasting = isinstance(self.ctx, TurnContext)
-        missing = () if lasting else closing(self._state.said)  # these few bytes may exceed the limit
+        missing = () if lasting else closing(self._state.messages)  # these few bytes may exceed the limit
         if self._archive.worn:
             await self._store((), self._with(missing), self._archive.rewrite(data + encode(missing)))
         elif missing:
@@ -155,7 +155,7 @@ class Session:
 
     async def _follow(self, ask: Ask) -> None:
         """Apply the history and the system messages of a question. The next write stores the result."""
-        archive, stored = self._archive, self._state.said
+        archive, stored = self._archive, self._state.messages
         archive.request = request_id(self.ctx)
         if archive.request and self._found.request == archive.request:
             return  # this request has opened the session before, perhaps in a process that has died
@@ -207,7 +207,7 @@ class Session:
         async with self._adding:
             if self._unsure is not None and await self._was_stored(said):
                 return
-            history = self._state.said + joined(self._state.said, said)
+            history = self._state.messages + joined(self._state.messages, said)
             await self._replace(said, await self.within_limit(history))
 
     async def replace(self, history: Sequence[Said]) -> None:
@@ -222,7 +222,7 @@ class Session:
             await self._was_stored(())
 
     async def _replace(self, added: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
-        old = self._state.said
+        old = self._state.messages
         if self._outdated is not None:
             old += self._outdated
         elif not self._archive.worn and self._continues(history):
@@ -237,10 +237,10 @@ class Session:
 
     def _continues(self, history: Sequence[Said]) -> bool:
         """Return whether a history starts with the identical message objects that are stored."""
-        return len(history) >= len(self._state.said) and all(map(is_, self._state.said, history))
+        return len(history) >= len(self._state.messages) and all(map(is_, self._state.messages, history))
 
     def _with(self, new: tuple[Said, ...]) -> _State:
-        return _State(self._state.said + new, self._state.size + len(encode(new)))
+        return _State(self._state.messages + new, self._state.size + len(encode(new)))
 
     async def _store(self, added: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
         try:
@@ -271,7 +271,7 @@ class Session:
         if self.overflow == "refuse":
             free = self._limit - self._state.size - len(encode(coming))
             return max((free * 3 // 4 if for_results else free) - FRAMING, 0)
-        messages = [*self._state.said, *coming]
+        messages = [*self._state.messages, *coming]
         question = next((each for each in reversed(messages) if each.role == "user"), None)
         staying = [each for each in messages if each.role == "system" or each.pinned or each is question]
         if for_results:
@@ -286,7 +286,7 @@ class Session:
         Raises:
             SessionFull: it does not fit.
         """
-        new = history[len(self._state.said) :]
+        new = history[len(self._state.messages) :]
         size = self._with(new).size if self._continues(history) else len(encode(history))
         if size <= self._limit:
             return history

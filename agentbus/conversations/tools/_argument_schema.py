@@ -174,7 +174,7 @@ class Arguments:
             given = self._model.model_validate_json(written.strip().encode("utf-8", "replace") or b"{}")
         except ValidationError as error:
             found = error.errors(include_url=False, include_context=False)
-            mistakes = [self._said(cast("dict[str, Any]", each)) for each in found[:MOST]]
+            mistakes = [self._describe_mistake(cast("dict[str, Any]", each)) for each in found[:MOST]]
             if len(found) > MOST:
                 mistakes.append(f"{len(found) - MOST} more mistakes")
             raise WrongArguments(f"Not called: {'; '.join(mistakes)}. {self.usage}") from None
@@ -199,7 +199,7 @@ class Arguments:
         ]
         return f"Write one JSON object: {{{', '.join(descriptions)}}}."
 
-    def _said(self, error: dict[str, Any]) -> str:
+    def _describe_mistake(self, error: dict[str, Any]) -> str:
         where = clip(".".join(map(str, error["loc"])), 200)
         match error["type"]:
             case "json_invalid":

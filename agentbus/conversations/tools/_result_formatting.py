@@ -78,11 +78,11 @@ def has_secrets(offer: ToolDefinition) -> bool:
     return "'writeOnly': True" in str(offer.schema)
 
 
-def worded(error: BaseException, *, secret: bool) -> str:
+def error_text(error: BaseException, *, secret: bool) -> str:
     """An error's type and text for a log."""
     return f"{type(error).__name__}: {SECRET if secret else said(error)}"
 
 
-def placed(error: BaseException, *, secret: bool) -> dict[str, Any]:
+def traceback_fields(error: BaseException, *, secret: bool) -> dict[str, Any]:
     """Return the log fields for an error's traceback (see `traced`). With `secret`, they have only the code lines."""
     return {"exception": "".join(format_tb(error.__traceback__)).rstrip()} if secret else traced(error)

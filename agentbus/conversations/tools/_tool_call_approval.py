@@ -18,7 +18,7 @@ from ...messaging._serialization import full_name
 from ...storage.turns._replaying_context import TurnContext
 from ._approval_wait_notices import report_to, waiting
 from ._codec import ToolApproval
-from ._result_formatting import whole_text_of, worded
+from ._result_formatting import error_text, whole_text_of
 
 MAX_BYTES = 256 * 1024
 """Maximum size of the arguments of a call that needs approval. They must be shown in full."""
@@ -177,6 +177,6 @@ def _quiet(when: Callable[[Any], object]) -> Callable[[Any], object]:
         try:
             return when(call)
         except Exception as error:
-            raise RuntimeError(worded(error, secret=True)) from None
+            raise RuntimeError(error_text(error, secret=True)) from None
 
     return ask

@@ -72,11 +72,11 @@ class HealingLog:
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._said: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
+        self._recent_reports: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
 
     def show(self, recorder: RunRecorder, event: RunEvent) -> None:
         """Print the event, unless it is routine or a duplicate."""
-        if event.what in QUIET or not news(event, self._said):
+        if event.what in QUIET or not news(event, self._recent_reports):
             return
         self._console.print(f"{event.at_s:7.2f} s  {event.sentence()}", style=LOUD.get(event.what), highlight=False)
 
@@ -90,7 +90,7 @@ class HealingLiveView:
         self._drawn_s = 0.0
         self._records: dict[str, int] = dict.fromkeys(plan.names, 0)
         self._down: set[str] = set()
-        self._said: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
+        self._recent_reports: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
         self._news: deque[RunEvent] = deque(maxlen=NEWS)
 
     def show(self, recorder: RunRecorder, event: RunEvent) -> None:
@@ -101,7 +101,7 @@ class HealingLiveView:
             self._down.add(event.about)
         elif event.what is RunEventKind.BROKER_UP:
             self._down.discard(event.about)
-        if event.what not in QUIET and news(event, self._said):
+        if event.what not in QUIET and news(event, self._recent_reports):
             self._news.append(event)
         if event.at_s - self._drawn_s >= REDRAW_S:
             self._drawn_s = event.at_s

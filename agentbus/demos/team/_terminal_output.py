@@ -21,7 +21,7 @@ SIDE_BY_SIDE = 3
 """How many of the newest subtasks are shown."""
 ASKED = 4
 """The most lines for the text of a subtask."""
-SAID = 3
+PLANNER_LINES = 3
 """How many of the planner's newest lines are shown."""
 OTHER_LINES = 13
 """The lines that the view needs in addition to the subtasks and their answers."""
@@ -47,7 +47,9 @@ class TeamLiveView:
             yield self._lanes(console, options.max_width)
             yield Text()
         if story.planned:
-            lines = _text(story.planned.strip()).wrap(console, max(1, options.max_width - len("planner  ")))[-SAID:]
+            lines = _text(story.planned.strip()).wrap(console, max(1, options.max_width - len("planner  ")))[
+                -PLANNER_LINES:
+            ]
             yield Text.assemble(("planner  ", "bold cyan"), Text("\n         ").join(lines))
         if story.planned.endswith("\n") and not story.lanes:
             yield Text("         The planner is writing the plan.", "dim")

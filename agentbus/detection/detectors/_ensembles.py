@@ -34,7 +34,7 @@ class Together(UnivariateDetector):
         self._parts = tuple(parts)
         self._quiet = quiet
         self._left = 0
-        self._told = 0.0
+        self._reported_score = 0.0
 
     def next(self, timestamp_s: float, x: float) -> float:
         """Score one value, and then learn from it."""
@@ -44,11 +44,11 @@ class Together(UnivariateDetector):
         score = 1.0 - expected
         if self._left:
             self._left -= 1
-            if score <= self._told:
+            if score <= self._reported_score:
                 return 0.0
         elif not score:
             return 0.0
-        self._told = score
+        self._reported_score = score
         self._left = self._quiet
         return score
 
@@ -62,7 +62,7 @@ class Together(UnivariateDetector):
         For each detector in `parts`, the sequence contains the length of that detector's state, followed by the state.
         """
         states = [part.state() for part in self._parts]
-        return (self._left, self._told, *(each for state in states for each in (len(state), *state)))
+        return (self._left, self._reported_score, *(each for state in states for each in (len(state), *state)))
 
     def become(self, state: Sequence[float]) -> None:
         """Replace the learned state with a sequence that the method `state` returned earlier."""
@@ -73,7 +73,7 @@ class Together(UnivariateDetector):
             rest = rest[1 + length :]
         if rest:
             raise ValueError("extra bytes follow the state of this detector")
-        self._left, self._told = int(left), reported_score
+        self._left, self._reported_score = int(left), reported_score
 
 
 class EachValue:

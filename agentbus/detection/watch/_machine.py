@@ -59,7 +59,7 @@ class IdleAgentCounts:
                 total.update(reported.groups)
         return total
 
-    def heard(self, node: str, now: float) -> bool:
+    def reports_steadily(self, node: str, now: float) -> bool:
         """Return whether the node has reported without a gap for at least `persist_s`."""
         reported = self._nodes.get(node)
         if reported is None or now - reported.at > self._config.stale_s:
@@ -91,7 +91,7 @@ class Watch:
         self._new: list[Key] = []
         self._resting = IdleAgentCounts(config)
         self._histories: dict[Key, History] = {}
-        self._heard: dict[Witness, float] = {}
+        self._last_report_s: dict[Witness, float] = {}
         self._doubtful_until = -inf
         self._anybody_at = -inf
         self._deaf_until = -inf
@@ -108,8 +108,8 @@ class Watch:
             if now - self._anybody_at > max(4 * self.config.report_s, self.config.silent_s / 4):
                 self._deaf_until = now
             self._anybody_at = now
-        if len(self._heard) < self.config.max_values or who in self._heard:
-            self._heard[who] = now
+        if len(self._last_report_s) < self.config.max_values or who in self._last_report_s:
+            self._last_report_s[who] = now
 
     def late(self, lag_s: float, now: float) -> None:
         """Record that this node's event loop ran `lag_s` seconds late.
@@ -144,7 +144,7 @@ class Watch:
 
     def keep_heard(self, nodes: Container[str]) -> None:
         """Expect reports only from these nodes from now on."""
-        self._heard = {who: at for who, at in self._heard.items() if who.node in nodes}
+        self._last_report_s = {who: at for who, at in self._last_report_s.items() if who.node in nodes}
 
     def convicted(self, kind: str, agent: PeerId) -> None:
         """Record a verdict. A further accusation of this kind then needs new measurements."""
@@ -206,26 +206,26 @@ class Watch:
 
     def _silent(self, now: float) -> list[Witness]:
         """Return the silent nodes. If most nodes are silent, this node is cut off itself, so return none."""
-        others = [who for who in self._heard if who.node != self._node]
+        others = [who for who in self._last_report_s if who.node != self._node]
         since = now - self.config.silent_s
         if self._deaf_until > since:
             return []
-        silent = [who for who in others if self._heard[who] < since]
+        silent = [who for who in others if self._last_report_s[who] < since]
         return silent if len(others) >= self.config.least and 2 * len(silent) < len(others) else []
 
     def _silence_of(self, agent: PeerId, now: float) -> Finding:
-        who = next((who for who in self._heard if who.id == agent), None)
+        who = next((who for who in self._last_report_s if who.id == agent), None)
         if who is None:
             return Finding.UNKNOWN
         if who in self._silent(now):
             return Finding.CONFIRMED
-        return Finding.DENIED if now - self._heard[who] < self.config.silent_s / 2 else Finding.UNKNOWN
+        return Finding.DENIED if now - self._last_report_s[who] < self.config.silent_s / 2 else Finding.UNKNOWN
 
     def _rests(self, agent: PeerId, now: float) -> bool:
         """Return whether the agent's node has reported for long enough without listing the agent."""
         node = self.living.nodes().get(agent)
         full = len(self._histories) >= self.config.max_values
-        return node is not None and not full and self._resting.heard(node, now)
+        return node is not None and not full and self._resting.reports_steadily(node, now)
 
     def _forget_the_gone(self) -> None:
         alive = self.living.nodes()
@@ -236,5 +236,5 @@ class Watch:
         self._known, self._new = alive, []
         if changed:
             self._resting.keep(set(alive.values()))
-        for who in [who for who in self._heard if who.id not in alive]:
-            del self._heard[who]
+        for who in [who for who in self._last_report_s if who.id not in alive]:
+            del self._last_report_s[who]

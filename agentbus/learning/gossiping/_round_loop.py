@@ -131,7 +131,7 @@ class RoundLoop:
         self._near = Neighbours(me, task.graph)
         self._training = LocalTrainer(task.learner, self._shared, task.plan)
         self._outbox = ShareSender()
-        self._heard = asyncio.Event()
+        self._message_arrived = asyncio.Event()
         self._refused: dict[str, str] = {}  # in this round
         self._warned: set[str] = set()
 
@@ -200,7 +200,7 @@ class RoundLoop:
                 self._mixing.take(ctx.sender, to_share(message, self._shared.like, data))
         except ValueError as error:
             self._refuse(ctx.sender, str(error), ctx)
-        self._heard.set()
+        self._message_arrived.set()
 
     def _origin(self) -> ModelOrigin:
         return self._shared.origin(self._identity.plan)
@@ -323,10 +323,10 @@ class RoundLoop:
             left_s = self._near.give_up(number, self.meeting.names, ctx.now() - began_s, patience_s)
             if left_s is None:
                 return
-            self._heard.clear()
+            self._message_arrived.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(left_s, LOOK_S)):
-                    await self._heard.wait()
+                    await self._message_arrived.wait()
 
     # -- results -------------------------------------------------------------------------------------------------------
 

@@ -86,7 +86,7 @@ class Gossip(Agent):
         self._task = GossipSettings(
             learner, first, graph or exponential(), rounds, federation, enough, plan, layout, hashes
         )
-        self._course: RoundLoop | None = None
+        self._round_loop: RoundLoop | None = None
 
     # -- for the application -------------------------------------------------------------------------------------------
 
@@ -94,9 +94,9 @@ class Gossip(Agent):
     def weights(self) -> list[Array]:
         """The current weights: the result of the last round, or the initial weights."""
         now = self._now()
-        if now._course is None:
+        if now._round_loop is None:
             return now._task.layout.label(each.copy() for each in now._task.start)
-        return now._course.weights
+        return now._round_loop.weights
 
     async def finished(self) -> list[Array]:
         """Wait for the last round, and return the weights. You may call this before the node starts.
@@ -122,7 +122,7 @@ class Gossip(Agent):
         last, hosted = 0, False
         while True:
             now = self._now()
-            course, running = now._course, is_hosted(now)
+            course, running = now._round_loop, is_hosted(now)
             news = asyncio.Event() if course is None else course.news
             if course is not None:
                 for done in [done for done in course.done if done.number > last]:
@@ -145,7 +145,7 @@ class Gossip(Agent):
     @on_start
     async def begin(self, ctx: Context) -> None:
         """Start from the initial weights."""
-        self._course = RoundLoop(self._task, ctx.me)
+        self._round_loop = RoundLoop(self._task, ctx.me)
 
     @lifespan
     async def learn(self, ctx: Context) -> None:
@@ -179,8 +179,8 @@ class Gossip(Agent):
         return now
 
     def _running(self) -> RoundLoop:
-        assert self._course is not None  # `begin` runs first
-        return self._course
+        assert self._round_loop is not None  # `begin` runs first
+        return self._round_loop
 
 
 def _layout(start: Weights, learner: GossipLearner) -> ModelLayout:

@@ -46,7 +46,7 @@ class RunStore:
         self._log = log
         self._revisions = [0] * SLOTS
         self._contents = [""] * SLOTS
-        self._told = False  # whether the current outage was logged
+        self._outage_logged = False  # whether the current outage was logged
 
     async def read(self, *, confirmed: bool = True) -> list[Record]:
         """Return the records of the latest runs, the newest last. Raises `CheckpointInvalid`.
@@ -100,11 +100,11 @@ class RunStore:
                     raise
                 await self._pause(error)
             else:
-                self._told = False
+                self._outage_logged = False
                 return found
 
     async def _pause(self, error: Exception) -> None:
-        if not self._told:
+        if not self._outage_logged:
             self._log.warning("a federation waits for the storage", key=self._under, error=str(error))
-        self._told = True
+        self._outage_logged = True
         await asyncio.sleep(RETRY_S)

@@ -76,7 +76,7 @@ class Approvals(Agent):
         self._durable = durable
         self._docket = PendingApprovals(self.config)
         self._settles: dict[str, Settle] = {}
-        self._untold: deque[ApprovalDecided] = deque(maxlen=self.config.remembered)
+        self._unpublished: deque[ApprovalDecided] = deque(maxlen=self.config.remembered)
         self._ctx: Context | None = None
         self._nodes: dict[str, str] = {}  # The requester's node for each pending call.
         self._proofs: dict[str, list[AnswerRequest]] = {}  # The approvals so far for each pending call.
@@ -281,7 +281,7 @@ class Approvals(Agent):
             if self._durable and decided.outcome is Outcome.APPROVED:
                 self._settle(decided, error)
                 raise
-            self._untold.append(event)
+            self._unpublished.append(event)
         if self._keeper is not None:
             try:
                 await self._keeper.decide(decided.call, [*earlier, proof], waited=id in self._settles)
@@ -293,7 +293,7 @@ class Approvals(Agent):
     def _end(self, decided: Decided, ctx: Context) -> None:
         """Finish a call that nobody has decided."""
         ctx.log.info("approval ended", **facts(decided.call), outcome=decided.outcome.value, reason=decided.reason)
-        self._untold.append(encode_decided(decided, int(ctx.clock() * 1e6), None))
+        self._unpublished.append(encode_decided(decided, int(ctx.clock() * 1e6), None))
         self._proofs.pop(decided.call.about.id, None)
         if self._keeper is not None:
             self._keeper.shelf.places.pop(decided.call.about.id, None)
@@ -305,11 +305,11 @@ class Approvals(Agent):
             settle(failure or error_of(decided))
 
     async def _tell(self, ctx: Context) -> None:
-        while self._untold:
-            event = self._untold.popleft()
+        while self._unpublished:
+            event = self._unpublished.popleft()
             try:
                 await ctx.publish(event, topic=event.approval, durable=self._durable)
             except AgentBusError as error:
                 ctx.log.warning("a decision could not be published", id=event.id, error=said(error))
-                self._untold.appendleft(event)
+                self._unpublished.appendleft(event)
                 return

@@ -16,7 +16,7 @@ from ...wire.v1.enrolling_pb2 import (
     EnrolmentVoucher,
     EnrolmentWish,
 )
-from .._credentials import RealmFile, reentry_of, told_reentry
+from .._credentials import RealmFile, reentry_as_json, reentry_of
 from .._nkeys import KEY_BYTES, KeyPair, verified
 from ..admission import MAX_VOUCHERS, Challenge, Voucher
 from ..realm._identity_issuer import IssuedCredentials, Wanted
@@ -171,7 +171,7 @@ def encode_grant(
     It includes the account's JWT, in which the operator lists the keys that may issue. The issuer's signature also
     covers the servers' addresses and their certificate authority. The voter set has its own signature.
     """
-    realm_data = {**realm.as_json(), "account_jwt": account_jwt, "reentry": told_reentry(issued.reentry)}
+    realm_data = {**realm.as_json(), "account_jwt": account_jwt, "reentry": reentry_as_json(issued.reentry)}
     grant = EnrolmentGrant(
         jwt=issued.jwt, enrolment=issued.enrolment, realm=json.dumps(realm_data), epoch_set=epoch_set
     )

@@ -105,8 +105,8 @@ def read_register_file(path: Path) -> RegistryFile:
 def registry_as_json(books: RegistryFile) -> dict[str, Any]:
     """Convert to a value that can be written as JSON."""
     return {
-        "members": [*map(_told_member, books.members)],
-        "former": [*map(_told_member, books.former)],
+        "members": [*map(_member_as_json, books.members)],
+        "former": [*map(_member_as_json, books.former)],
         "signed": _text(books.signed),
         "quotas": [
             {_text(sponsor): [[at, _text(key)] for at, key in counted] for sponsor, counted in quota.items()}
@@ -126,7 +126,7 @@ def registry_as_json(books: RegistryFile) -> dict[str, Any]:
     }
 
 
-def _told_member(member: Member) -> dict[str, Any]:
+def _member_as_json(member: Member) -> dict[str, Any]:
     return {
         "key": _text(member.key),
         "node": member.node,

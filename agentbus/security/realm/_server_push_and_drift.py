@@ -111,7 +111,7 @@ async def ask_servers(
     return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
 
 
-def untold(realm: RealmFolder, updated_servers: Sequence[str]) -> list[str]:
+def missing_servers(realm: RealmFolder, updated_servers: Sequence[str]) -> list[str]:
     """The names of the realm's servers that did not answer."""
     names = [f"{realm.public.realm}-{number + 1}" for number in range(realm.state.servers)]
     return [name for name in names if name not in updated_servers]
@@ -285,7 +285,7 @@ async def server_drift(realm: RealmFolder, now_s: int, timeout_s: float) -> list
     hosts = {f"{realm.public.realm}-{number}": host_of(url) for number, url in enumerate(realm.public.urls, 1)}
     found = [
         Drift("server", f"Server {name} does not answer.", f"Start it on {hosts[name]}.")
-        for name in untold(realm, [*settings])
+        for name in missing_servers(realm, [*settings])
     ]
     for name in sorted(settings):
         found += _settings_drift(realm, name, settings[name])

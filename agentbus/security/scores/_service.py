@@ -57,7 +57,7 @@ class Scorekeeper(Agent):
         self._epoch = 0
         self._enrolled: set[bytes] = set()
         self._own = b""  # This node's own key, which is not scored.
-        self._untold: OrderedDict[bytes, Moved] = OrderedDict()
+        self._unpublished: OrderedDict[bytes, Moved] = OrderedDict()
         self._ctx: Context | None = None
 
     # -- called by the node --------------------------------------------------------------------------------------------
@@ -160,14 +160,14 @@ class Scorekeeper(Agent):
                 )
                 (log.warning if move.level < move.before else log.info)("the level of a key has changed")
             graylisted = Level.GRAYLISTED in (move.level, move.before)
-            if graylisted and (move.key in self._untold or len(self._untold) < MAX_UNTOLD):
-                self._untold[move.key] = move
+            if graylisted and (move.key in self._unpublished or len(self._unpublished) < MAX_UNTOLD):
+                self._unpublished[move.key] = move
 
     async def _tell(self, ctx: Context) -> None:
-        for key, move in list(self._untold.items()):
+        for key, move in list(self._unpublished.items()):
             seat = self._electorate.seat(key) if self._electorate else None
             if seat is None:
-                del self._untold[key]
+                del self._unpublished[key]
                 continue
             fault = Fault(
                 kind=MISBEHAVING,
@@ -179,5 +179,5 @@ class Scorekeeper(Agent):
             )
             with suppress(AgentBusError):  # The next tick publishes it again.
                 await ctx.publish(fault, topic=ctx.node)
-                if self._untold.get(key) is move:
-                    del self._untold[key]
+                if self._unpublished.get(key) is move:
+                    del self._unpublished[key]

@@ -64,7 +64,7 @@ class GroupKeeper(Agent):
         self._wanted = self._checked(members)
         self._keys: GroupKeys | None = None
         self._ctx: Context | None = None
-        self._told_s = 0.0
+        self._announced_s = 0.0
 
     async def set_members(self, members: Collection[str]) -> None:
         """Sets the group's members, as public NKEYs. If the members have changed, the keeper creates a new key.
@@ -94,7 +94,7 @@ class GroupKeeper(Agent):
     @every(0.5)
     async def tell(self, ctx: Context) -> None:
         """Announces the current epoch, for members that were away when it began."""
-        if self._keys is None or self._keys.epoch is None or ctx.now() - self._told_s < self.config.tell_s:
+        if self._keys is None or self._keys.epoch is None or ctx.now() - self._announced_s < self.config.tell_s:
             return
         with suppress(NotConnected):
             await self._hand([Hand(self._keys.epoch, frozenset())], ctx)
@@ -129,7 +129,7 @@ class GroupKeeper(Agent):
                 announcement = announced(effect.epoch, self._pair, keys, nonce)
                 await (self._ctx or ctx).publish(announcement, topic=self.group)
                 if not nonce:
-                    self._told_s = ctx.now()
+                    self._announced_s = ctx.now()
 
 
 class GroupMember(Agent):

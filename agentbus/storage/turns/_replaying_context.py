@@ -96,14 +96,14 @@ def _doing(step: StepId) -> Generator[None, None, None]:
 class TurnContext(Context):
     """The context of a durable turn. Its sender is the original requester, and its message id is the turn's id."""
 
-    __slots__ = ("_asked", "_course", "_journal")
+    __slots__ = ("_asked", "_journal", "_replay")
 
     def __init__(self, ctx: Context, asked: TurnAsked, journal: TurnJournal, course: ReplayState) -> None:
         super().__init__(ctx._host, ctx._inbound, ctx._index, ctx._attempt)  # pyright: ignore[reportPrivateUsage]
         self._trace = ctx._trace  # pyright: ignore[reportPrivateUsage]
         self._asked = asked
         self._journal = journal
-        self._course = course
+        self._replay = course
 
     @property
     def sender(self) -> str:
@@ -142,16 +142,16 @@ class TurnContext(Context):
 
     def lasting_id(self, name: str) -> str:
         """See `lasting_id`."""
-        return self._id_of(self._course.make(_within.get() + name)[0])
+        return self._id_of(self._replay.make(_within.get() + name)[0])
 
     def sub_turn(self, name: str) -> Generator[str, None, None]:
         """See `sub_turn`."""
-        step, _ = self._course.make(_within.get() + name)
+        step, _ = self._replay.make(_within.get() + name)
         turn = self._id_of(step)
         self._journal.add(SubTurn(step, turn))
-        self._course.sub_turns.add(turn)
+        self._replay.sub_turns.add(turn)
         yield turn
-        self._course.sub_turns.discard(turn)
+        self._replay.sub_turns.discard(turn)
 
     def _id_of(self, step: StepId) -> str:
         # The turn's id may be reused once the journal is gone. The id of the event is never reused.
@@ -159,7 +159,7 @@ class TurnContext(Context):
 
     async def step(self, name: str, function: Callable[..., Any], *args: Any) -> Any:
         """See `Context.step`."""
-        step, outcome = self._course.make(_within.get() + name)
+        step, outcome = self._replay.make(_within.get() + name)
         if outcome is not None:
             return self._given(step, outcome)
         try:
@@ -174,13 +174,13 @@ class TurnContext(Context):
         self, name: str, function: Callable[..., AsyncIterator[T]], args: tuple[Any, ...], again: T | None
     ) -> AsyncIterator[T]:
         """See `step_in_pieces`."""
-        step, outcome = self._course.make(_within.get() + name)
+        step, outcome = self._replay.make(_within.get() + name)
         if outcome is not None:
             for piece in self._given(step, outcome):
                 yield piece
             return
         if again is not None:
-            if self._course.begin(step):
+            if self._replay.begin(step):
                 yield again
             self._journal.add(StepStarted(step))
         found: Any = []

@@ -382,7 +382,7 @@ class MessageRouter:
         follower_message = None
         for follower_message in self._storage.told(now, self._can_pull):
             if self.network.calm:
-                self._receive_told(follower_message)
+                self._deliver_to_follower(follower_message)
                 continue
             message, link = follower_message.message, follower_message.following.link
             size, arrived = len(message.body) + MESSAGE_BYTES, partial(self._receive_late, follower_message)
@@ -402,7 +402,7 @@ class MessageRouter:
             except Exception as error:
                 _receiver_failed(pull.link, delivery.entry.subject, error)
 
-    def _receive_told(self, follower_message: FollowerMessage) -> None:
+    def _deliver_to_follower(self, follower_message: FollowerMessage) -> None:
         following = follower_message.following
         if following.arrived(follower_message):
             try:
@@ -411,7 +411,7 @@ class MessageRouter:
                 _receiver_failed(following.link, follower_message.message.subject, error)
 
     def _receive_late(self, follower_message: FollowerMessage) -> None:
-        self._receive_told(follower_message)
+        self._deliver_to_follower(follower_message)
         if follower_message.following.behind:  # its window was full, and has room again
             self.jobs_changed()
 

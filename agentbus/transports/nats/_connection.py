@@ -131,8 +131,8 @@ class NatsConnection(asyncio.Protocol):
         self._in_turn = False
         self._crowded = False
         self._held = False
-        self._heard = True
-        self._heard_s = self._loop.time()
+        self._has_received = True
+        self._last_received_s = self._loop.time()
         self._read_before = 0  # bytes, at the last tick
         self._unsent = self._left = 0  # bytes that were buffered and transmitted at the last tick
         self._next_slice: asyncio.Handle | None = None
@@ -260,15 +260,15 @@ class NatsConnection(asyncio.Protocol):
         takes_more = self._unsent > BACKLOG and self.written - unsent > self._left
         self._unsent, self._left = unsent, self.written - unsent
         self._read_before = self.reader.octets
-        if self._heard or takes_more:
-            self._heard = False
-            self._heard_s = now
+        if self._has_received or takes_more:
+            self._has_received = False
+            self._last_received_s = now
             self._silent = 0
         elif late < LATE_S:  # if our loop was late, a reply may be waiting unread
             self._silent += 1
         if self._silent >= SILENT_PINGS:
             self.lose(f"no answer to {SILENT_PINGS} pings in {SILENT_PINGS * PING_INTERVAL_S:g} s")
-        elif self._pings and now - max(self._pings[0][1], self._heard_s) - late > UNANSWERED_S:
+        elif self._pings and now - max(self._pings[0][1], self._last_received_s) - late > UNANSWERED_S:
             self.lose(f"no answer to a ping in {UNANSWERED_S:g} s")
         else:
             self.ping()
@@ -307,7 +307,7 @@ class NatsConnection(asyncio.Protocol):
 
     def _read(self, data: bytes, until_s: float) -> None:
         """Parse input until `until_s`. If input remains, pause the socket and schedule the next slice."""
-        self._heard = True
+        self._has_received = True
         try:
             left = self.reader.feed(data, until_s)
         except WireError as error:

@@ -71,7 +71,7 @@ class Handover:
         held, self._held = self._held or [], None
         for number, subject, body, reply, headers in held:
             interest = self._table.get(number)
-            if interest is None or self._told(interest, (number, subject, body, reply)):
+            if interest is None or self._was_delivered(interest, (number, subject, body, reply)):
                 continue
             self._note(reply)
             try:
@@ -81,7 +81,7 @@ class Handover:
         # In a cluster, another server may deliver a duplicate later. Keep the keys of frames, which are unique.
         self._seen = Counter({key: count for key, count in self._seen.items() if key[2][:1] == FRAME and count > 0})
 
-    def _told(self, interest: NatsSubscription, key: _Key) -> bool:
+    def _was_delivered(self, interest: NatsSubscription, key: _Key) -> bool:
         """Whether the old connection has already delivered this message."""
         if interest.queue or self._seen[key] <= 0:
             return False
@@ -103,7 +103,7 @@ class Handover:
             self._held.append((number, subject, body, reply, headers))
             return
         interest = self._table[number]
-        if self._seen and self._told(interest, (number, subject, body, reply)):
+        if self._seen and self._was_delivered(interest, (number, subject, body, reply)):
             return
         self._note(reply)
         interest.receiver(subject, body, reply, headers)

@@ -48,10 +48,10 @@ class OrderedConsumer:
         "_ended",
         "_expected",
         "_filters",
-        "_heard_at",
         "_inbox",
         "_interest",
         "_last",
+        "_last_received_s",
         "_loop",
         "_name",
         "_receiver",
@@ -98,7 +98,7 @@ class OrderedConsumer:
         self._begun = False
         self._stopped = False
         self._expected = 1
-        self._heard_at = 0.0
+        self._last_received_s = 0.0
         self._name = ""
         self._inbox = f"{self._wire.inbox}.f{number}"
         self._interest: Subscription | None = None
@@ -154,7 +154,7 @@ class OrderedConsumer:
     # receiving
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        self._heard_at = self._loop.time()
+        self._last_received_s = self._loop.time()
         if headers is not None and "Status" in headers and subject.startswith(self._inbox):
             self._status(headers, reply)
             return
@@ -195,7 +195,7 @@ class OrderedConsumer:
             return
         if self._restores.restores[self.stream] != self._restores_seen:
             self._replace("the stream was restored")
-        elif late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S:
+        elif late < TICK_S / 2 and now - self._last_received_s > 2 * HEARTBEAT_S:
             self._replace("two heartbeats missed")
 
     # consumers
@@ -241,7 +241,7 @@ class OrderedConsumer:
         self._name = secrets.token_hex(8)
         inbox = f"{self._inbox}.{self._name}"
         self._expected = 1
-        self._heard_at = self._loop.time()
+        self._last_received_s = self._loop.time()
         self._interest = self._wire.subscribe(inbox, self._receive)
         what = f"stream {self.stream!r} could not be followed"
         request = {"stream_name": self.stream, "config": self._configuration(inbox), "action": "create"}

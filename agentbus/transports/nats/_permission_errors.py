@@ -24,7 +24,7 @@ REPLIES = 64
 REFUSED = 64
 ERROR = "Agentbus-Error"
 
-_SAID = re.compile(r"permissions violation for (publish|subscription) to \"([^\"]*)\"", re.IGNORECASE)
+_VIOLATION = re.compile(r"permissions violation for (publish|subscription) to \"([^\"]*)\"", re.IGNORECASE)
 
 
 class PermissionErrorTracker:
@@ -60,12 +60,12 @@ class PermissionErrorTracker:
 
     def awaits(self, text: str) -> bool:
         """Return whether an ``-ERR`` line denies a recorded request."""
-        found = _SAID.search(text)
+        found = _VIOLATION.search(text)
         return found is not None and found[2] in self._asked
 
     def said(self, text: str) -> None:
         """Handle an ``-ERR`` line from the server."""
-        found = _SAID.search(text)
+        found = _VIOLATION.search(text)
         if found is None:
             return
         kind, subject = found[1].lower(), found[2]

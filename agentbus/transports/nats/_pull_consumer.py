@@ -107,11 +107,11 @@ class PullConsumer:
         "_due",
         "_ended",
         "_generation",
-        "_heard_at",
         "_inbox",
         "_interest",
         "_large",
         "_largest",
+        "_last_received_s",
         "_loop",
         "_pulls",
         "_receiver",
@@ -156,7 +156,7 @@ class PullConsumer:
         self._ack_wait_s = spec.ack_wait_s
         self._large = IN_FLIGHT_BYTES // max(1, spec.max_in_flight)  # above this size, the byte limit applies first
         self._largest = spec.max_in_flight
-        self._heard_at = 0.0
+        self._last_received_s = 0.0
         self._generation = 0
         self._pulls = 0
         self._inbox = f"{self._wire.inbox}.c{number}"
@@ -224,7 +224,7 @@ class PullConsumer:
         self._generation += 1
         self._interest = self._wire.subscribe(f"{self._inbox}.{self._generation}.*", self._receive)
         self._asked = 0
-        self._heard_at = self._loop.time()
+        self._last_received_s = self._loop.time()
         self._pull()
 
     def _pull(self) -> None:
@@ -248,11 +248,11 @@ class PullConsumer:
         except AgentBusError:
             return  # disconnected; `resume` is called after the reconnect
         if not self._asked:
-            self._heard_at = self._loop.time()
+            self._last_received_s = self._loop.time()
         self._asked += credit
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        now = self._heard_at = self._loop.time()
+        now = self._last_received_s = self._loop.time()
         if headers is not None and "Status" in headers and subject.startswith(self._inbox):
             self._status(headers)
             return
@@ -298,7 +298,7 @@ class PullConsumer:
                 break
             del self._unsettled[job]
         # After a late tick, heartbeats may be waiting unread.
-        if self._asked and late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S and self._wire.connected:
+        if self._asked and late < TICK_S / 2 and now - self._last_received_s > 2 * HEARTBEAT_S and self._wire.connected:
             self._wire.note("heartbeats_missed", f"consumer {self.spec.name!r}: two heartbeats missed; pulling again")
             self.resume()
         else:

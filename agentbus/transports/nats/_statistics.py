@@ -59,7 +59,7 @@ class FaultLog:
         last: The message of the latest fault, or an empty string.
     """
 
-    __slots__ = ("_clock", "_log", "_logged", "_unsaid", "counts", "last")
+    __slots__ = ("_clock", "_log", "_logged", "_unlogged", "counts", "last")
 
     def __init__(self, log: Any, clock: Callable[[], float] = time.monotonic) -> None:
         self.counts: dict[str, int] = {}
@@ -67,7 +67,7 @@ class FaultLog:
         self._log = log
         self._clock = clock
         self._logged: dict[str, float] = {}
-        self._unsaid: dict[str, int] = {}
+        self._unlogged: dict[str, int] = {}
 
     def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
         """Count a fault, and log it unless its kind was logged within the last second."""
@@ -75,10 +75,10 @@ class FaultLog:
         self.last = text
         now = self._clock()
         if now - self._logged.get(kind, -QUIET_S) < QUIET_S:
-            self._unsaid[kind] = self._unsaid.get(kind, 0) + 1
+            self._unlogged[kind] = self._unlogged.get(kind, 0) + 1
             return
         self._logged[kind] = now
-        times = self._unsaid.pop(kind, 0) + 1
+        times = self._unlogged.pop(kind, 0) + 1
         place = {} if isinstance(error, ConnectionFailed) else traced(error)  # broker errors need no traceback
         self._log.warning("nats_fault", kind=kind, text=text, times=times, **place)
 

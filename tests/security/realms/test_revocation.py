@@ -16,7 +16,7 @@ from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security._enrolment_renewal import RenewalConfig, renewed
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm._operator_folder import RealmFolder
-from agentbus.security.realm._server_push_and_drift import push, take_over, untold
+from agentbus.security.realm._server_push_and_drift import missing_servers, push, take_over
 from tests.transports.nats_world import until
 
 from .world import World, Worlds, raises
@@ -128,7 +128,7 @@ async def test_a_copy_of_the_folder_that_has_missed_a_rotation_is_refused(world:
 
 async def test_servers_that_were_not_told_are_named(worlds: Worlds) -> None:
     realm = worlds(servers=3).realm
-    assert untold(realm, ["plant-3", "plant-1"]) == ["plant-2"]
+    assert missing_servers(realm, ["plant-3", "plant-1"]) == ["plant-2"]
 
 
 class Till(Agent):

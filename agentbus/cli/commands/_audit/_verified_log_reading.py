@@ -65,7 +65,7 @@ def verify_folder(arguments: Namespace) -> int:
             anchored = anchor.size
     signed = any(key.kind == NOTE for key in keys)
     if arguments.json:
-        output.record({**_told(report, signed), **({} if anchor is None else {"anchored": anchored})})
+        output.record({**_report_as_json(report, signed), **({} if anchor is None else {"anchored": anchored})})
     else:
         for line in _lines(report, signed, anchored):
             output.line(printable(line))
@@ -268,7 +268,7 @@ def _confirmed(witnessed: int, size: int) -> str:
     return "its files agree with its checkpoint; no witness has confirmed that the log was not rewritten"
 
 
-def _told(report: Report, signed: bool) -> Mapping[str, Any]:
+def _report_as_json(report: Report, signed: bool) -> Mapping[str, Any]:
     checkpoint = report.checkpoint
     return {
         "ok": report.ok,

@@ -45,7 +45,7 @@ def read_texts(text: str | None, file: str | None) -> list[MessageText]:
     return _in(read_input("-"), STANDARD_INPUT) if file is None or file == "-" else _in(read_input(file), file)
 
 
-def told_as_text(texts: Sequence[MessageText]) -> str:
+def placeholder_warning(texts: Sequence[MessageText]) -> str:
     """Return a warning about text in braces that may be a misspelt placeholder, or an empty string."""
     braces = (_BRACES.findall(_NUMBER.sub("", text.text)) for text in texts if "{{" in text.text)
     first, *more = dict.fromkeys(each for found in braces for each in found) or ("",)

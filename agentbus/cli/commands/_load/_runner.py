@@ -28,7 +28,7 @@ from ... import _output as output
 from ..._cancellable_request import asker
 from ..._error_output import UsageError
 from ..._types._message_type_registry import load_types
-from ._message_templates import read_texts, told_as_text
+from ._message_templates import placeholder_warning, read_texts
 from ._target_selection import Make, TargetResolver
 
 NAME = "agentbus-load"
@@ -106,7 +106,7 @@ class LoadCommand:
             finder = TargetResolver(node, arguments, known, self._agent, self._kind, self._texts)
             make = await finder.find()
             names = await finder.names()
-            if text := told_as_text(self._texts):
+            if text := placeholder_warning(self._texts):
                 output.note(text)
             hear_no_more = on_signal(self._stop.set)
             try:

@@ -57,7 +57,7 @@ def read_subscribers(services: Iterable[Service]) -> list[EventSubscriber]:
     return subscribers
 
 
-def heard_types(ears: Sequence[EventSubscriber], kind: str) -> str:
+def describe_subscribed_types(ears: Sequence[EventSubscriber], kind: str) -> str:
     """Describe the event types that have subscribers, and suggest a correction for `kind`."""
     if not ears:
         return "No agent there subscribes to events"
@@ -76,7 +76,7 @@ class SubscriberCensus(Census):
         awaited: the subscribers that must reply before the census is complete, by `SubscriberCounts.node`.
 
     Attributes:
-        heard: the counts of the behaviors that receive the events.
+        counts: the counts of the behaviors that receive the events.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class SubscriberCensus(Census):
         self._realm = realm
         self._topic = topic
         self._awaited = set(awaited)
-        self.heard: list[SubscriberCounts] = []
+        self.counts: list[SubscriberCounts] = []
 
     @property
     def complete(self) -> bool:
@@ -104,8 +104,8 @@ class SubscriberCensus(Census):
             for name, counts in behaviors.items():
                 subscriber = self._ears.get((statistics["name"], name))
                 if subscriber is not None and (self._topic is None or subscriber.hears(self._topic, node)):
-                    self.heard.append(self._read(subscriber, node, counts))
-                    self._awaited.discard(self.heard[-1].node)
+                    self.counts.append(self._read(subscriber, node, counts))
+                    self._awaited.discard(self.counts[-1].node)
 
     def _read(self, ear: EventSubscriber, node: str, counts: dict[str, Any]) -> SubscriberCounts:
         behavior, more = f"{ear.agent}.{ear.behavior}", counts["data"]

@@ -34,7 +34,7 @@ from ..._types._endpoint_lookup import DISCOVERY_S, endpoint_of, link_of
 from ..._types._message_type_registry import KnownTypes, only
 from ..._types._remote_type_resolver import described_by, learn_signed
 from ._message_templates import MessageTemplates, MessageText
-from ._subscriber_discovery import EventSubscriber, SubscriberCensus, heard_types, read_subscribers
+from ._subscriber_discovery import EventSubscriber, SubscriberCensus, describe_subscribed_types, read_subscribers
 
 Make = Callable[[], Target[Any]]
 
@@ -78,7 +78,9 @@ class TargetResolver:
             if not ears:
                 raise
             text = str(error)
-            raise AgentNotFound(f"{text}{'' if text.endswith('?') else '.'} {heard_types(ears, self._kind)}") from None
+            raise AgentNotFound(
+                f"{text}{'' if text.endswith('?') else '.'} {describe_subscribed_types(ears, self._kind)}"
+            ) from None
 
     async def names(self) -> dict[int, str]:
         """Return the node names by epoch, which is the last part of an agent's ID. It is empty without a broker."""
@@ -154,7 +156,9 @@ class TargetResolver:
         if not subscribers:
             who = f"agent {self._agent!r} subscribes to" if self._agent else "the agents subscribe to"
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
-            raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(all_subscribers, self._kind)}")
+            raise AgentNotFound(
+                f"{who} no {sort} of type {self._kind!r}. {describe_subscribed_types(all_subscribers, self._kind)}"
+            )
         topic = self._arguments.topic
         subscriber = next((each for each in subscribers if topic is None or each.hears(topic, each.node)), None)
         if subscriber is None:
@@ -197,7 +201,7 @@ class TargetResolver:
             timeout_s = max(DISCOVERY_S, self._arguments.timeout if awaited else 0.0)
             with suppress(AgentBusError):
                 await self._link.collect(self._subject("STATS"), timeout_s=timeout_s, census=statistics)
-            return statistics.heard
+            return statistics.counts
 
         return StatisticsPoller(ask)
 

@@ -45,7 +45,7 @@ def pushed(
         share: whether to send the operator's records to the enrollers too.
     """
 
-    from agentbus.security.realm._server_push_and_drift import push, untold
+    from agentbus.security.realm._server_push_and_drift import missing_servers, push
 
     configure_logs("error")
     command = shell_command("agentbus", "realm", "push", realm.folder)
@@ -63,7 +63,7 @@ def pushed(
                 f"another folder, run: {command}"
             )
         return []
-    if missed := untold(realm, updated_servers):
+    if missed := missing_servers(realm, updated_servers):
         note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
     if share:
         shared(realm, "The enrollers have not received the change", timeout_s=5.0)

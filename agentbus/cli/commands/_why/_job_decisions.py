@@ -96,8 +96,8 @@ def _who(entry: Mapping[str, Any]) -> str:
 
 def _facts(entry: Mapping[str, Any]) -> str:
     facts: dict[str, object] = {name: fact for name, fact in entry["facts"].items() if fact is not None}
-    return ", ".join(f"{name} {_said(fact)}" for name, fact in facts.items() if name != "behavior")
+    return ", ".join(f"{name} {_format_fact(fact)}" for name, fact in facts.items() if name != "behavior")
 
 
-def _said(fact: object) -> str:
+def _format_fact(fact: object) -> str:
     return f"{fact:g}" if isinstance(fact, float) else str(fact)
