@@ -236,6 +236,7 @@ transports.nats: bursts=_batch_publisher consumer=_pull_consumer denials=_permis
 _NAMES = """
 _inspection._cause_tree: Tree=CauseTree
 _inspection._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
+_subjects: placed=expand_topic
 agents._agent_and_node_views: Hosting=NodeView
 agents._delegation: Delegating=DelegationMixin
 agents._handler_context: Surroundings=agents._agent_and_node_views.AgentView
@@ -469,6 +470,7 @@ runtime._failure_reports: Reporting=FailureReporter
 runtime._keyed_queue: KeyTurns=KeyedQueue
 runtime._lifecycle_hooks: Life=LifecycleHooks
 runtime._node_connection: Connection=NodeConnection
+runtime._node_identity_interface: whose=resolve_realm_and_name
 runtime._node_state: Course=NodeState
 runtime._reply_stream_writer: FramedSpeech=FramedStreamWriter JoinedSpeech=JoiningStreamWriter
     PlainSpeech=PlainStreamWriter SilentSpeech=DiscardingStreamWriter SpeakingContext=StreamingContext

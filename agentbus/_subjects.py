@@ -119,7 +119,7 @@ def check_topic(topic: str, *, pattern: bool = False) -> str:
         raise
 
 
-def placed(topic: str, *, node: str, agent: str) -> str:
+def expand_topic(topic: str, *, node: str, agent: str) -> str:
     """Replace the tokens ``{node}`` and ``{agent}`` in a topic with the given names."""
     if "{" not in topic:
         return topic

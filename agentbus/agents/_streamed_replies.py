@@ -89,7 +89,7 @@ class _ReplyStream(Generic[R]):
             reading.wake()
         for call in self._calls:
             if not call.future.done():
-                bus.lookout.leave(call)
+                bus.heartbeats.leave(call)
             call.end()
             call.future.cancel()
             bus.calls.remove(call)

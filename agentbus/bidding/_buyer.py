@@ -290,7 +290,7 @@ class Delegation(RequestCall, Generic[R]):
             if isinstance(award_call, StreamingCall) and award_call in streaming_calls:
                 continue
             if not award_call.over:
-                bus.lookout.leave(award_call)
+                bus.heartbeats.leave(award_call)
             if isinstance(award_call, StreamingCall):
                 award_call.end()
             bus.calls.remove(award_call)
@@ -528,7 +528,7 @@ class Delegation(RequestCall, Generic[R]):
         if inbox and award_call.responders is None and not award_call.arriving and now - sent_s >= SILENCE_S:
             # The winner has sent no heartbeat yet. Monitor its node, because a ping to its name may reach another copy.
             peer = peer_of(bidder)
-            bus.lookout.meet(award_call, peer.name, peer.epoch, inbox, sent_s)
+            bus.heartbeats.meet(award_call, peer.name, peer.epoch, inbox, sent_s)
 
     def _award_by_name(self, bidder: str) -> None:
         """Repeat an award that the broker has rejected. Permissions for earlier releases allow only names."""
@@ -624,7 +624,7 @@ class Delegation(RequestCall, Generic[R]):
         if self._is_quarantined(bidder):
             raise Refused(QUARANTINED)
         node = "" if self._port.bus.shared(JobRecords).awards_by_name else self._nodes[bidder]
-        return node and check_length(self._port.bus.lookout.where(node, peer_of(bidder).epoch))
+        return node and check_length(self._port.bus.heartbeats.where(node, peer_of(bidder).epoch))
 
     def _cancel(self, bidder: str) -> None:
         name, sent = name_of(bidder), self._awards.get(bidder)

@@ -61,7 +61,7 @@ class Bus(FrameSender):
         node: The name under which the node signs, receives replies and writes. The workers of one identity share it.
         exceeded: For each sender that exceeded its rate, the messages per second that it was allowed.
         pending: The requests that this node has accepted and not answered yet.
-        lookout: Monitors the heartbeats of the agents that handle this node's requests.
+        heartbeats: Monitors the heartbeats of the agents that handle this node's requests.
         closed: Whether the node was stopped.
         settled: Set when the node's first agents have started.
         on_unheard: Called with an agent's name and the number of messages to it that had no subscriber.
@@ -102,7 +102,7 @@ class Bus(FrameSender):
         self._inbox_subscriptions: list[Subscription] = []
         self._shared: dict[Callable[[Bus], Any], Any] = {}
         self.pending = PendingRequests(node, self.loop)
-        self.lookout = HeartbeatMonitor(self.calls, transport, self.inbox_of)
+        self.heartbeats = HeartbeatMonitor(self.calls, transport, self.inbox_of)
         self.calls.unsigned = FirstHeartbeatTimer(self.calls, self.deadlines, transport).expect
         self.departures: LargeMessageSender | None = None
         self.foreign = PlainClientReplies(self, subjects)
@@ -112,12 +112,17 @@ class Bus(FrameSender):
             inbox,
             decoder=self.reading,
             calls=self.calls,
-            monitor=self.lookout,
+            monitor=self.heartbeats,
             pending=self.pending,
             plain_listeners=self.foreign.listeners,
             refuse=self.refuse,
             signed=guard is not None,
         )
+
+    @property
+    def lookout(self) -> HeartbeatMonitor:
+        """The released name of `heartbeats`."""
+        return self.heartbeats
 
     @property
     def arrivals(self) -> LargeMessageReceiver | None:
@@ -198,13 +203,13 @@ class Bus(FrameSender):
         The handlers of those calls are cancelled too, unless `crash` is true.
         """
         for call in () if crash else self.calls:
-            self.lookout.leave(call)
+            self.heartbeats.leave(call)
         self.end_turn()
         self.closed = True
         for traffic in (self.departures, self.arrivals):
             if traffic is not None:
                 traffic.close()
-        self.lookout.close()
+        self.heartbeats.close()
         self.pending.close()
         self._late.close()
         for subscription in self._inbox_subscriptions:

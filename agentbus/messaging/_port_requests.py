@@ -181,11 +181,11 @@ class RequestPort(PortBase):
             self.ask(route, message, call, timeout_s, cause)
             type_name, payload = await call.future
         except asyncio.CancelledError:
-            bus.lookout.leave(call)
+            bus.heartbeats.leave(call)
             raise
         except (DeadlineExceeded, HandlerFailed, Refused) as error:  # other errors are shared or need no hint
             if isinstance(error, DeadlineExceeded):
-                bus.lookout.leave(call)
+                bus.heartbeats.leave(call)
             if call.sequence >= 0:
                 asked = MessageId(self.source, bus.epoch, call.sequence)
                 error.add_note(f"to see why: {bus.subjects.command(f'why {asked}')}")
@@ -200,7 +200,7 @@ class RequestPort(PortBase):
             call.bucket.pop(call, None)
             bus.calls.pop(call.sequence, None)
             if call.responders is not None:
-                bus.lookout.forget(call)
+                bus.heartbeats.forget(call)
         if resent:
             raise unreached
         return await self._resend(route, message, until_s, cause, queue_s, unreached.error)
@@ -303,10 +303,10 @@ class RequestPort(PortBase):
                 await call.future
             if call.gave_up:  # otherwise the remaining handlers may finish
                 for each in calls:
-                    bus.lookout.leave(each)
+                    bus.heartbeats.leave(each)
         except BaseException:
             for each in calls:
-                bus.lookout.leave(each)
+                bus.heartbeats.leave(each)
             raise
         finally:
             call.end()

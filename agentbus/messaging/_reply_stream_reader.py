@@ -226,7 +226,7 @@ class StreamingCall(RequestCall):
 
     def _give_up(self, flow: ResponderStream, error: AgentBusError) -> None:
         """End one agent's incomplete reply with an error, and cancel its handler."""
-        self.bus.lookout.leave(self, flow)
+        self.bus.heartbeats.leave(self, flow)
         self._over(flow, error)
 
     def _over(self, flow: ResponderStream, error: AgentBusError | None) -> None:
@@ -242,7 +242,7 @@ class StreamingCall(RequestCall):
         """End the call. Handlers that still run are cancelled, either now or at their first heartbeat."""
         if not self.future.done():
             if self._several or not self.responders or not all(each.over for each in self.responders.values()):
-                self.bus.lookout.leave(self)
+                self.bus.heartbeats.leave(self)
             self.over = True
             self.future.set_result(("", b""))
             self.reading.open -= 1

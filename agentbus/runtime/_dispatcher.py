@@ -14,7 +14,7 @@ from sys import intern
 
 from google.protobuf.message import DecodeError
 
-from .._subjects import placed
+from .._subjects import expand_topic
 from ..agents._agent_and_node_views import AgentView, NodeView
 from ..agents._agent_description import write_description
 from ..agents._behavior_specs import OnSpec, PolicySpec
@@ -283,7 +283,7 @@ class Dispatcher:
         return [task for bidder in self._bidders for task in bidder.tasks]
 
     def _topic(self, spec: OnSpec) -> str:
-        return placed(spec.topic, node=self._host.node, agent=self._host.name)
+        return expand_topic(spec.topic, node=self._host.node, agent=self._host.name)
 
     def _directed(self, inbound: Inbound) -> None:
         """Handles a message to this agent's name: a request for its `@rpc`, an event for its `@on`, or the outcome of

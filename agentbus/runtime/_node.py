@@ -50,7 +50,7 @@ from ._agent_runner import AgentRunner
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
 from ._node_connection import NodeConnection
-from ._node_identity_interface import IDENTITY_EXPIRED, NodeIdentity, whose
+from ._node_identity_interface import IDENTITY_EXPIRED, NodeIdentity, resolve_realm_and_name
 from ._node_state import NodeExtension, NodeState, nodes
 from ._process_restart import RestartRequested
 from ._withdrawal import Withdrawal
@@ -151,7 +151,7 @@ class Node(Speaker):
             raise ConfigurationError("Node takes a url or a transport, not both")
         if identity is not None and transport is not None:
             raise ConfigurationError("Node takes an identity or a transport, not both. An identity connects by itself.")
-        realm, name = whose(identity, realm, name)
+        realm, name = resolve_realm_and_name(identity, realm, name)
         self._identity = identity
         self._random = random.Random(seed)
         self._seed = self._random.getrandbits(64)
@@ -261,7 +261,7 @@ class Node(Speaker):
         self.reporting, self.bus, self.port = connection.reporting, connection.bus, connection.port
         self.streams, self.stream_watch, self.routes = connection.streams, connection.stream_watch, connection.routes
         self.bus.calls.meant = self._meant
-        self.bus.lookout.living = self._living
+        self.bus.heartbeats.living = self._living
         self._lanes, self._writers = self.port.events, self.port.writers = {}, {}
         connection.open(self._key_holders)
         self.bus.shared(Withdrawal).runners = self.cells

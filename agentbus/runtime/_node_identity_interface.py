@@ -56,7 +56,9 @@ class NodeIdentity(Protocol):
         ...
 
 
-def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) -> tuple[str, str | None]:
+def resolve_realm_and_name(
+    identity: NodeIdentity | None, realm: str | None, name: str | None
+) -> tuple[str, str | None]:
     """Returns a node's realm and name, taken from its identity if it has one. Raises `ConfigurationError` if the
     arguments contradict the identity. `name` may also name a worker process of the identity's node.
     """

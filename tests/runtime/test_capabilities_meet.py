@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 from agentbus import Agent, Context, Peer, PeerId, PeerView, on
-from agentbus._subjects import placed
+from agentbus._subjects import expand_topic
 from agentbus.faults import FAILED, Fault
 from agentbus.peers import PeerProvider
 from agentbus.testing import Simulation
@@ -41,8 +41,8 @@ class Sees:
 
 
 def test_a_placed_topic_names_node_and_agent() -> None:
-    assert placed("a.{node}.*.{agent}", node="n-1", agent="me") == "a.n-1.*.me"
-    assert placed("x{node}.y", node="n-1", agent="me") == "x{node}.y"
+    assert expand_topic("a.{node}.*.{agent}", node="n-1", agent="me") == "a.n-1.*.me"
+    assert expand_topic("x{node}.y", node="n-1", agent="me") == "x{node}.y"
 
 
 def test_what_is_published_to_a_node_s_topic_is_heard_there_only() -> None:

@@ -22,7 +22,7 @@ from agentbus._shared_listeners import open_listeners
 from agentbus._subjects import check_name, worker_name
 from agentbus.errors import ConfigurationError
 from agentbus.observability._loggers import get_logger
-from agentbus.runtime._node_identity_interface import IDENTITY_EXPIRED, whose
+from agentbus.runtime._node_identity_interface import IDENTITY_EXPIRED, resolve_realm_and_name
 from agentbus.runtime._process_restart import RestartPauses
 from agentbus.runtime._run_entry_point import until_stopped
 
@@ -76,7 +76,7 @@ class WorkerPool:
         workers: int = arguments.workers or 1
         if url.startswith("memory:") and workers > 1:
             raise UsageError("workers cannot share a memory:// broker. Use embedded:// or a nats:// URL")
-        _, name = whose(arguments.identity, arguments.realm, arguments.node_name)
+        _, name = resolve_realm_and_name(arguments.identity, arguments.realm, arguments.node_name)
         self._arguments = arguments
         self._node = check_name(name or f"node-{os.getpid()}-{secrets.token_hex(4)}", "node")
         self._slots = [_WorkerSlot(number) for number in range(1, workers + 1)]

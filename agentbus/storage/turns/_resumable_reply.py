@@ -55,7 +55,7 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
         else:
             call.fail(outcome)
     finally:  # the first process may be alive, and still be sending parts
-        call.port.bus.lookout.leave(call, responder)
+        call.port.bus.heartbeats.leave(call, responder)
 
 
 class _ResumingReader:

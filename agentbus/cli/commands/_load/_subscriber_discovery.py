@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from agentbus._inspection._discovery import Census, Service
-from agentbus._subjects import matches, placed
+from agentbus._subjects import expand_topic, matches
 from agentbus.errors import meant
 from agentbus.load._event_outcomes import SubscriberCounts
 
@@ -35,7 +35,7 @@ class EventSubscriber(NamedTuple):
 
     def topic_on(self, node: str) -> str:
         """Return the topic pattern on that node. It is empty for any topic and for no topic."""
-        return placed(self.topic or "", node=node, agent=self.agent)
+        return expand_topic(self.topic or "", node=node, agent=self.agent)
 
     def hears(self, topic: str, node: str) -> bool:
         """Return whether the behavior receives that topic on that node."""
