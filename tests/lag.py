@@ -17,7 +17,7 @@ import pytest
 from agentbus.transports.nats._connection import NatsConnection
 
 DELAYS_S = (0.0, 0.0, 0.002, 0.005, 0.012)
-EXACT = ("test_drain_under_way.py", "test_nats_link.py", "test_nats_silence.py")
+EXACT = ("test_drain_under_way.py", "test_nats_connection.py", "test_nats_silence.py")
 """These tests look at the bytes in a socket, so their connections get no delay."""
 
 

@@ -12,7 +12,7 @@ from agentbus.conversations.models._openai_client import LARGEST_EVENT
 from agentbus.conversations.models._scripted_server import Chunk, Fault
 from agentbus.errors import AnswerCutOff, ModelRefused
 
-from .test_paying import BUDGET, limit_of
+from .test_budgeted_calls import BUDGET, limit_of
 from .world import chatting, in_order, refusal
 
 CONTEXT = 1000

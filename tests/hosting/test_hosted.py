@@ -39,7 +39,7 @@ from agentbus.conversations.sessions import read_session, session
 from agentbus.errors import AgentBusError, BudgetExceeded, DefinitionError, NoResponders
 from agentbus.security.approvals import Approvals
 from examples import frameworks as team
-from tests.conversations.test_acts import tree
+from tests.conversations.test_call_recording import tree
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 

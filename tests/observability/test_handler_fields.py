@@ -10,7 +10,7 @@ from agentbus import Agent, Node, on, on_start, rpc
 from agentbus.observability import configure, log_fields
 from tests.waiting import until
 
-from .test_logs import bare_logging, told, untouched  # noqa: F401 - `untouched` is a fixture
+from .test_log_setup import bare_logging, told, untouched  # noqa: F401 - `untouched` is a fixture
 
 
 class Writer(Agent):

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from agentbus import Node
 
 from . import functions
-from .test_computing import Worker
+from .test_work_executor import Worker
 
 
 @pytest.fixture(params=["thread", "process"])

@@ -1,4 +1,4 @@
-"""The in-memory broker's own: names, limits, determinism. Faults are in test_memory_faults.py."""
+"""The in-memory broker's own: names, limits, determinism. Faults are in test_memory_faulty_network.py."""
 
 from __future__ import annotations
 

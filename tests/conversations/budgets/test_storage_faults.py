@@ -16,7 +16,7 @@ from agentbus.errors import BudgetExceeded, StorageFailed
 from agentbus.testing import Simulation
 from tests.storage.fault_seeds import SEEDS
 
-from .test_reserving import spent
+from .test_reservations import spent
 from .world import spend, spender
 
 NODES = ("a", "b", "c")

@@ -24,7 +24,7 @@ from agentbus.observability._terminal_escaping import (
     shell_command,
     shell_word,
 )
-from tests.observability.test_logs import bare_logging
+from tests.observability.test_log_setup import bare_logging
 
 HARMLESS = "Donau\u00addampfer 10.15\u202fAM \u00a0 \U0001f3f4\U000e0067\U000e007f 👩\u200d🔬 \U0001faff \u200f\u05e9"
 HOSTILE = "a\x1b[2J\x9b\x7f\u202eb"
