@@ -2,6 +2,7 @@
 
 A transaction gets its nonce once. If its outcome is unknown, it is sent again, and before any later transaction. If it
 is stuck, it is signed again with a higher fee. The chain runs at most one of these versions, because of the nonce.
+A transaction that sends coins is cancelled instead if nobody waits for it, because nobody would get those coins back.
 
 The key is locked only until the chain has received a transaction, so many transactions can wait for the same block.
 """
@@ -283,8 +284,9 @@ class Chain:
         """Send a transaction until it counts. It stays pending only if this is cancelled or ends without an outcome."""
         now = asyncio.get_running_loop().time
         deadline, steps = now() + self.timeout_s, count()
+        why = ""
         while wait or not transaction.received:
-            why, first = "the fee may be too low, or the chain makes no blocks", not transaction.offered
+            first = not transaction.offered
             try:
                 receipt = await self._advance(transaction)
                 if first and transaction.refusal is not None and await self._is_underpriced(transaction):
@@ -295,6 +297,8 @@ class Chain:
                     self._pending.remove(transaction)
                     return receipt
                 await self._advance_abandoned(transaction.fields["nonce"])
+                if transaction.received:
+                    why = "the fee may be too low, or the chain makes no blocks"
             except ChainFailed as error:
                 why, transaction.refusal = str(error), None
             if transaction.refusal is not None and first:  # After an earlier attempt, other nodes may have it.
@@ -303,7 +307,8 @@ class Chain:
             if now() >= deadline:
                 raise ChainUnavailable(
                     f"transaction 0x{bytes(transaction.hashes[-1]).hex()} was not confirmed within {self.timeout_s:g} "
-                    f"s: {transaction.refusal or why}. It may still run, and is sent again before the next transaction"
+                    f"s: {transaction.refusal or why or 'the endpoint has not received it'}. It may still run, and is "
+                    f"{'cancelled' if transaction.fields['value'] else 'sent again'} before the next transaction"
                 )
             await asyncio.sleep(backoff_s(next(steps), 0.05, 1.0))
         return None
@@ -336,11 +341,20 @@ class Chain:
             return receipt
         if monotonic() >= transaction.resend_s:
             transaction.offered, transaction.resend_s = True, monotonic() + RESEND_S
+            if not transaction.awaited and transaction.fields["value"]:
+                self._cancel(transaction)
             if (transaction.received or transaction.refusal) and monotonic() >= transaction.signed_s + STUCK_S:
                 await self._raise_fee(transaction)
             transaction.refusal = await self._offer(transaction)
             transaction.received = transaction.received or transaction.refusal is None
         return None
+
+    def _cancel(self, transaction: SignedTransaction) -> None:
+        """Sign a version that only uses up the nonce. It counts as stuck, because a replacement needs a higher fee."""
+        transaction.call = {"to": self.address, "data": "0x", "value": 0}
+        transaction.fields.update(transaction.call)
+        self._sign(transaction)
+        transaction.signed_s = -inf
 
     async def _is_underpriced(self, transaction: SignedTransaction) -> bool:
         return await self._rpc.ask(self._eth.gas_price) > _price(transaction.fields)

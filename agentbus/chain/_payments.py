@@ -228,6 +228,8 @@ class ChainPayments:
     async def _working_time(self, name: bytes, wei: int) -> tuple[float, float]:
         """Check a tab on the chain. Return the seconds of work, and the time at which they end."""
         state = await self._confirmed_state(name)
+        if not state.expiry:
+            raise Busy("the seller's endpoint does not show the tab yet, and may be behind the chain. Try again later")
         if state.seller != self._key.address:
             raise refused("terms", f"the contract has no such tab for the seller {self._key.address}. Open a new tab")
         if state.collected or state.amount < wei:

@@ -386,7 +386,7 @@ async def test_a_job_that_costs_its_whole_limit_never_locks_more(evm, market, ur
     assert len(await contract.names(market.buyer.address)) > len(providers)
 
 
-@pytest.mark.parametrize("fault", ["no such tab for the seller", "Lock the whole limit", "expires in", "no such tab"])
+@pytest.mark.parametrize("fault", ["no such tab for the seller", "Lock the whole limit", "expires in", "does not show"])
 async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fault):
     monkeypatch.setattr(_payments, "LAG_S", 0.0)
     monkeypatch.setattr(_settlement, "STOP_S", 0.0)
@@ -399,7 +399,7 @@ async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fa
             changes = {
                 "no such tab for the seller": {"payee": replace(tab.payee, account=market.buyer.address)},
                 "Lock the whole limit": {"limit": 999},
-                "no such tab": {"id": "another"},
+                "does not show": {"id": "another"},
             }
             return await super().open(speaker, replace(tab, **changes.get(fault, {})))
 
@@ -408,9 +408,32 @@ async def test_the_seller_checks_the_tab_before_any_work(market, monkeypatch, fa
         market.open(reserve_s=40_000) as (shop, node, listing),
         hire(node, listing, limit=1000, payments=payments) as tab,
     ):
-        with pytest.raises(Refused, match=fault):
+        with pytest.raises(Busy if fault == "does not show" else Refused, match=fault):
             await tab.request(Echo(), Echo)
     assert shop.calls == 0
+
+
+async def test_a_tab_works_when_the_lagging_endpoint_of_the_seller_has_caught_up(evm, market, monkeypatch):
+    monkeypatch.setattr(_payments, "LAG_S", 0.0)
+    payments = ChainPayments(market.buyer, market.address)
+    async with market.open() as (_, node, listing):
+        evm.patch["eth_call"] = lambda result: "0x" + "0" * (len(result) - 2)
+        async with hire(node, listing, limit=1000, payments=payments) as tab:
+            with pytest.raises(Busy, match="seller's endpoint"):
+                await tab.request(Echo(), Echo)
+            evm.patch.clear()
+            await tab.request(Echo(), Echo)
+    assert tab.paid == 10
+
+
+async def test_the_opening_of_an_abandoned_tab_is_cancelled_instead_of_sent_again(evm, market):
+    contract = TabsContract(market.buyer, market.address)
+    market.buyer.timeout_s, evm.faults["eth_sendRawTransaction"] = 0.001, ["request lost"]
+    with pytest.raises(ChainUnavailable, match=r"503.* is cancelled before the next"):
+        await contract.open("abandoned", market.seller.address, 1000, 86_400)
+    market.buyer.timeout_s = 60
+    await contract.open("wanted", market.seller.address, 7, 86_400)
+    assert await market.buyer.balance(market.address) == 7
 
 
 async def test_the_seller_stops_early_and_counts_only_totals_that_it_can_collect(market):
