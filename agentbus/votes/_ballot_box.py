@@ -18,7 +18,7 @@ from ..agents._handler_context import Context
 from ..errors import LedgerInvalid, Unauthorized
 from ..ledger import Folder, InBucket
 from ..ledger._log_store import BESIDE
-from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, tally
+from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, id_of, tally
 from ._codec import ProposalWithVotes, SignedProposal, SignedVote
 from ._decision_log import DecisionLog, announce
 from ._decisions import successor_in
@@ -100,13 +100,18 @@ class BallotBox:
             "with the log's first charter.",
         )
 
+    def knows(self, proposal: SignedProposal) -> bool:
+        """Return whether the proposal, or an earlier one with its chosen id, is stored."""
+        proposal_id, sequence = id_of(proposal), self._log.sequence
+        if proposal_id in self.open or proposal_id in self.ended or proposal_id in sequence.numbers:
+            return True
+        return bool(self._log.chosen_ids.first(proposal, sequence.charter))
+
     async def submit(self, proposal: SignedProposal) -> None:
         """Open a proposal, unless it or its chosen id is known. Raises `Refused`, `Unauthorized` or `StorageFailed`."""
+        if self.knows(proposal):
+            return
         ballot, sequence = Ballot(proposal), self._log.sequence
-        if ballot.id in self.open or ballot.id in self.ended or ballot.id in sequence.numbers:
-            return
-        if self._log.chosen_ids.first(proposal, sequence.charter):
-            return
         name = ballot.check(sequence.charter)
         proposal.DiscardUnknownFields()
         if len(proposal.payload) > MAX_PAYLOAD or proposal.ByteSize() > MAX_PAYLOAD + 2048:

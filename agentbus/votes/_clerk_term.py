@@ -1,7 +1,8 @@
 """One term of a clerk, which lasts from opening the store until a stop, a failed write or the loss of the lease.
 
 One task makes all changes, in the order of their arrival, so that a caller who leaves cannot interrupt a write. Reads
-run beside that task. After a failure, the next term reads everything from the store again.
+run beside that task. A repeated request waits for the change that is already queued, so repetitions do not lengthen
+the queue. After a failure, the next term reads everything from the store again.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ MISSING_S = 5.0
 REPORT_ATTEMPTS = 8
 """The number of failed attempts to reach the witnesses after which the clerk logs an error."""
 
-_Change = tuple[Callable[[], Awaitable[None]], asyncio.Future[AgentBusError | None]]
+_Change = Callable[[], Awaitable[None]]
 
 
 class ClerkTerm:
@@ -51,7 +52,8 @@ class ClerkTerm:
         self._ctx = ctx
         self._log = DecisionLog(store, signer, charter)
         self._box = BallotBox(store, self._log, ctx)
-        self._changes: asyncio.Queue[_Change] = asyncio.Queue()
+        self._changes: asyncio.Queue[tuple[bytes, _Change]] = asyncio.Queue()
+        self._queued: dict[bytes, asyncio.Future[AgentBusError | None]] = {}  # by the serialized request
         self._loaded = asyncio.Event()
         self._trouble = "the clerk is reading its log"
         self._lacks_witnesses = False
@@ -85,11 +87,11 @@ class ClerkTerm:
         while True:
             try:
                 async with asyncio.timeout(max(0.001, min(WAIT_S, self._box.next_deadline_s()))):
-                    change, done = await self._changes.get()
+                    request, change = await self._changes.get()
             except TimeoutError:
                 await self._box.forget()
             else:
-                await self._make(change, done)
+                await self._make(request, change)
             await self._box.settle()
 
     async def _verify(self) -> None:
@@ -113,13 +115,13 @@ class ClerkTerm:
                 self._ctx.log.error("the clerk decides nothing until its witnesses answer", needed=quorum)
         self._lacks_witnesses = False
 
-    async def _make(self, change: Callable[[], Awaitable[None]], done: asyncio.Future[AgentBusError | None]) -> None:
+    async def _make(self, request: bytes, change: _Change) -> None:
         try:
             await change()
         except (Refused, Unauthorized, StorageFull, PayloadTooLarge) as error:  # The state has not changed.
-            done.set_result(error)
+            self._queued.pop(request).set_result(error)
         else:
-            done.set_result(None)
+            self._queued.pop(request).set_result(None)
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -134,15 +136,13 @@ class ClerkTerm:
         try:
             match action:
                 case "propose":
-                    await self._change(partial(self._box.submit, request.propose))
-                    return await self._state(id_of(request.propose))
+                    return await self._submit(request, request.propose) or await self._state(id_of(request.propose))
                 case "propose_once":
-                    await self._change(partial(self._box.submit, request.propose_once))
-                    return await self._first(request.propose_once)
+                    return await self._submit(request, request.propose_once) or await self._first(request.propose_once)
                 case "find_first":
                     return await self._first(request.find_first)
                 case "cast":
-                    await self._change(partial(self._box.cast, request.cast.id, request.cast.vote))
+                    await self._change(request, partial(self._box.cast, request.cast.id, request.cast.vote))
                     return ClerkReply()
                 case "outcome":
                     return await self._outcome(request.outcome)
@@ -169,10 +169,21 @@ class ClerkTerm:
         """The reason why a request may have had no answer in time."""
         return "the clerk's store is slow" if self._loaded.is_set() else self._trouble
 
-    async def _change(self, change: Callable[[], Awaitable[None]]) -> None:
-        done: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
-        self._changes.put_nowait((change, done))
-        if (error := await asyncio.shield(done)) is not None:
+    async def _submit(self, request: ClerkRequest, proposal: SignedProposal) -> ClerkReply | None:
+        """Store a proposal. If that takes long, return a reply that makes the proposer repeat its request."""
+        try:
+            async with asyncio.timeout(WAIT_S):
+                if not self._box.knows(proposal):
+                    await self._change(request, partial(self._box.submit, proposal))
+        except TimeoutError:
+            return ClerkReply(state=UNKNOWN, reason=self.trouble)
+        return None
+
+    async def _change(self, request: ClerkRequest, change: _Change) -> None:
+        if (key := request.SerializeToString()) not in self._queued:
+            self._queued[key] = asyncio.get_running_loop().create_future()
+            self._changes.put_nowait((key, change))
+        if (error := await asyncio.shield(self._queued[key])) is not None:
             raise error
 
     async def _state(self, proposal_id: str) -> ClerkReply:

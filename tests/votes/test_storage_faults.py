@@ -13,11 +13,11 @@ from agentbus.errors import AgentBusError, NoResponders, Refused
 from agentbus.ledger import InBucket
 from agentbus.ledger._log_store import FencedBucket
 from agentbus.testing import Simulation
-from agentbus.votes import verified_decision
+from agentbus.votes import propose, verified_decision
 from agentbus.votes._client import ClerkClient
 from agentbus.votes._codec import ClerkRequest
 from tests.storage.fault_seeds import SEEDS
-from tests.votes.city import CHARTER, KEYS, Use, ballot, clerk, witnesses
+from tests.votes.city import CHARTER, KEYS, Use, ballot, city, clerk, witnesses
 
 SMALL = replace(CHARTER, witnesses={"w1": CHARTER.witnesses["w1"]})
 
@@ -141,5 +141,21 @@ def test_a_clerk_that_is_fenced_while_it_waits_for_its_witness_opens_its_log_aga
         await FencedBucket(InBucket("decisions")).open((await sim.node("late")).transport, "default")
         sim.thaw("w1")
         assert (await asyncio.wait_for(hall.decision(proposed), 60)).number == 0
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("with_ids", [False, True])
+def test_proposals_wait_for_a_clerk_whose_store_is_far_away(with_ids):
+    async def scenario(sim):
+        hall, _ = await city(sim)
+        sim.link("clerk", delay_s=(0.3, 0.3))
+        decisions = await asyncio.gather(
+            *(
+                propose(hall, CHARTER, Use(version=each), key=KEYS["north"], id=str(each) if with_ids else None)
+                for each in range(40)
+            )
+        )
+        assert sorted(decision.number for decision in decisions) == list(range(40))
 
     Simulation(1).run(scenario)
