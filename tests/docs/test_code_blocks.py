@@ -3,10 +3,14 @@
 A page's blocks run from top to bottom as one program, in a separate process with its own brokers. Pages of docs/ run
 against an installed wheel, without the checkout. The tutorial's steps run as separate files, each in a new
 interpreter. The blocks of README.md run in tests/test_install.py.
+
+A page of docs/ must print exactly what its blocks of the kind ```text title="Output" show. In those blocks, `...`
+stands for text that varies.
 """
 
 from __future__ import annotations
 
+import doctest
 import os
 import re
 import subprocess
@@ -21,6 +25,7 @@ from tests.wheel import unpacked
 
 ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+OUTPUT = re.compile(r'^```text title="Output"\n(.*?)^```$', re.DOTALL | re.MULTILINE)
 WRITTEN = (*sorted((ROOT / "docs").rglob("*.md")), *sorted((ROOT / "examples").rglob("*.md")))
 TUTORIAL = ROOT / "docs" / "tutorial.md"
 PAGES = [path for path in WRITTEN if path != TUTORIAL and BLOCK.search(path.read_text())]
@@ -58,6 +63,10 @@ def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mappin
         timeout_s=150,
     )
     assert done.returncode == 0, f"{page.name}:\n{done.stdout}\n{done.stderr}"
+    if page.is_relative_to(ROOT / "docs"):
+        shown = "".join(OUTPUT.findall(page.read_text()))
+        if not doctest.OutputChecker().check_output(shown, done.stdout, doctest.ELLIPSIS):
+            assert done.stdout == shown
 
 
 @pytest.mark.slow
