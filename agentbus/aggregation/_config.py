@@ -20,6 +20,10 @@ PUSH_SUM_SHRINKS = 0.5
 class AggregationConfig:
     """The settings of an `Aggregator`. The presets `local`, `lan` and `wan` differ only in `period_s`.
 
+    `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. With 128 nodes and the default precision, an epoch settles
+    after 24 rounds. If a fifth of all packets is lost, that takes twice as long. In each round of push-pull, the
+    variance between the nodes shrinks by the factor ``1 / (2 sqrt(e)) = 0.3033``.
+
     Attributes:
         mode: What happens in a round. With ``"push-pull"``, a node and a random other node both replace their partial
             results with the average of the two. With ``"push-sum"``, a node transfers half of its partial result to a

@@ -27,6 +27,15 @@ class Aggregator(Agent):
     must also host `agentbus.membership.Membership`. If one of its handlers raises an exception, the aggregator keeps
     running and keeps its contributions.
 
+    A node that contributes nothing can call `estimate` too, and other nodes can send an `EstimateRequest`. While the
+    computation restarts, `estimate` returns the previous result. Values with different bins are aggregated separately,
+    and NaN or infinite values from other nodes are ignored. The aggregator cannot detect false values, so use fault
+    detection and self-healing against lying nodes.
+
+    The contributions of all nodes together must fit into one broker message. A larger packet is logged and not sent.
+    Each non-empty bin adds about 10 bytes to a packet, or twice that if the packet also carries the running total that
+    makes up for lost packets. Use wide bins and few names to keep packets small.
+
     Args:
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """

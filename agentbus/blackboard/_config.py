@@ -17,6 +17,11 @@ MAX_NAME_BYTES = 256
 class BlackboardConfig:
     """Settings of a blackboard. The presets `local`, `lan` and `wan` differ in `period_s` and `forget_s`.
 
+    `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. Set `forget_s` above your longest partition, or overwrite
+    notes with a value that means "deleted" instead of deleting them. The tally of a restarted node stays on the board,
+    so raise `max_entries` or switch to new counters if nodes restart often. A board that other nodes have filled to
+    twice its limits refuses further entries, and then differs from the other boards (see `Status.refused_full`).
+
     Attributes:
         period_s: Seconds between two gossip rounds of a node. In each round, the node sends its recent changes to
             `fanout` random other nodes. It also compares a hash of its whole board with one of those nodes, to find

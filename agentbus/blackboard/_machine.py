@@ -9,6 +9,9 @@ delay or restart.
 
 An accepted item is never replaced by an earlier item. No message is larger than `message_bytes`, and no message causes
 more than `burst` replies.
+
+Nodes compare hashes because a version vector would grow with every restart, and would be wrong if a node died after
+sending only some of its changes.
 """
 
 from __future__ import annotations

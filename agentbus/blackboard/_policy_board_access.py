@@ -38,6 +38,8 @@ class Seat:
 
     A seat is *open* while the behavior's bidding policy allows sharing, that is, while
     ``agent.policy(behavior).shares`` is true. Each method checks this, and raises `NotSharing` if the seat is closed.
+
+    Only the seat checks the policy. Code in the same process can bypass the seat, and read the board directly.
     """
 
     __slots__ = ("_agent", "_behavior", "_host")

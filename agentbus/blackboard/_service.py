@@ -37,6 +37,14 @@ class Blackboard(Agent):
     same name exchange their changes. Each node with a board must also host `agentbus.membership.Membership`, which
     finds the other nodes. Other agents read and write the board through a `Seat`, which the method `seat` returns.
 
+    A board that has just started is empty for about `BlackboardConfig.period_s`. If a node reads a note and then writes
+    a note, the new note has the later timestamp, even if the node's clock is behind. A node logs a warning when its
+    note is overwritten by a node whose clock is more than 1 s ahead.
+
+    Any agent can send a `BoardStatusRequest` to the team's name. The reply has the fields of `Status`, and no notes.
+    Gossip messages use the subject ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's
+    permissions can restrict a board to its team.
+
     Args:
         config: The settings, the same for all boards of a team. By default `lan()`.
     """

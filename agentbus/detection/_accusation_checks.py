@@ -23,7 +23,12 @@ class FindingLike(Protocol):
 
 
 class Reproducer(Protocol):
-    """Checks an accusation against what this node can observe itself."""
+    """Checks an accusation against what this node can observe itself.
+
+    If nodes may lie, the evidence must also prove that the accused agent is its author, for example by naming a record
+    that every node can read. A wrong vote from an honest node can give f liars the one additional vote that they need
+    for a verdict.
+    """
 
     def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Coroutine[Any, Any, FindingLike]:
         """Check the evidence, and return a `Finding` or a member of another enum that has the same values.

@@ -87,6 +87,40 @@ class Detection(Agent):
     For each verdict, this agent publishes a `Fault` event whose topic is the name of its own node. If a handler of this
     agent raises an exception, the agent keeps running and keeps its state.
 
+    ``healing=True`` hosts this agent for you. Otherwise, host it together with `agentbus.membership.Membership`. The
+    nodes measure these quantities, and accuse agents automatically (see `WatchConfig` for the limits):
+
+    * ``latency`` is the mean time to handle a message, as the agent's own node reports it. ``reply`` is the time that a
+      node takes to answer a probe, and ``lag`` is the delay of its event loop. High values cause the fault ``"slow"``.
+    * ``errors`` is the fraction of the messages that failed, and causes ``"erring"``.
+    * ``queue`` is the number of waiting messages plus those dropped since the previous report, and causes
+      ``"overloaded"``.
+    * A node that membership lists as alive, but that sends no reports and answers no probes, is ``"silent"``.
+
+    A message has failed if its handler raises an exception, including `StorageFailed` and `ModelUnavailable`, or is
+    still running when its request reaches a deadline of at least 1 s. `Refused`, `Busy`, `Unauthorized` and
+    `ModelRefused` count as answers. So does a `RequestFailed` from another agent, because restarting this agent would
+    not help. A failed retry of a durable event counts as neither, so that one bad event cannot convict an agent. The
+    same applies to a message that is malformed, exceeds its sender's rate limit or expires in the queue.
+
+    A node can send false reports about its own load. The other nodes then depend on their probes, on the node's
+    silence, and on `gauges`.
+
+    The detection has these limits:
+
+    * A conviction does not stop a liar, so a convicted agent counts towards the f tolerated liars for as long as it
+      runs. Use self-healing to stop it.
+    * A verdict cannot be appealed, and an agent may receive the same verdict twice. The ``reason`` of the `Fault` holds
+      the evidence.
+    * Without identities, a voter's name is not verified, so any client can vote in the name of other nodes.
+    * An agent without a busy copy is convicted even if the cause of its errors lies elsewhere. With
+      `WatchConfig.monitors`, a witness knows only the copies on the nodes that it measures, so a large fleet can
+      convict a few copies that all fail for the same reason.
+    * On a machine with few CPU cores, an agent in a busy loop can cause other agents to be declared slow or failed.
+      Self-healing reinstates them, and nothing is lost.
+    * The measurements of a node's agents are discarded whenever the node is declared failed. If that happens
+      repeatedly, a slow agent on that node may never be convicted.
+
     Args:
         config: the settings. All nodes of a realm should use the same settings.
         reproducers: maps each kind of fault to the `Reproducer` that checks accusations of that kind. By default,

@@ -7,6 +7,8 @@ take effect. If the agent's epoch has not ended within ``restart_s``, the next n
 
 This module does no I/O. Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates", IEEE/ACM ToN
 1998.
+
+The order leaves out quarantined nodes and the node of the accused agent.
 """
 
 from __future__ import annotations

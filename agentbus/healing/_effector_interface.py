@@ -20,7 +20,10 @@ class Effector(Protocol):
     """The interface to implement if you want to restart and re-host agents in your own way.
 
     Each call is best effort, and must finish within `HealingConfig.effect_s`. A call that raises an exception is
-    retried later.
+    logged, and is retried later.
+
+    An effector that ends processes from outside can also remove a malicious node, which would ignore a request to
+    restart and only stay quarantined.
     """
 
     async def restart(self, agent: str, node: str, epoch: int, reason: str) -> None:

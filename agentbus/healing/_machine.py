@@ -20,6 +20,11 @@ site, and a node at another site is not blamed for being unreachable.
 A quarantine lasts for the epoch of the agent's node. At most ``may_be_out(n)`` of n nodes are out of service at once. A
 dry run changes only the log.
 
+Healing uses no leader election and no lease, because it must work while the broker's storage has failed. If two nodes
+request a restart at once, the faulty node still restarts only once, because each request names one epoch. Nodes may
+receive faults in different orders. If the limit allows only one more quarantine, two nodes can therefore briefly
+quarantine different agents.
+
 Source: Kephart and Chess, "The vision of autonomic computing", IEEE Computer 2003.
 """
 

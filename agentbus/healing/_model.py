@@ -96,6 +96,23 @@ class Restart(Action):
 class Rehost(Action):
     """Move the agent's work to another node through the `Effector`. A single node performs this action.
 
+    The node first asks all healers of its site to answer within `HealingConfig.turn_s`. It moves the work if more than
+    half of the last known fleet answers. With exactly half, its broker must also work, which on a cluster means that a
+    majority of the servers confirms a read. A single server only has to respond, and needs no JetStream. Otherwise, the
+    healer logs one warning, and counts again every `HealingConfig.pull_s` seconds.
+
+    * A node without a healer counts as reachable if membership lists it as alive and the broker works. New nodes turn a
+      minority into a majority only if the broker works.
+    * When a majority is reachable again, the healer waits `HealingConfig.restart_s` for the remaining nodes. It then
+      moves the work of the nodes that are still dead, even if the other side of the partition has already done so. The
+      work of a node that has returned or restarted is not moved.
+    * If the chosen node does not answer, the healer chooses another node.
+    * A healer that restarts loses its list of the fleet and its postponed moves.
+    * A leaf node without its own JetStream domain counts as a single server. If its uplink splits the fleet exactly in
+      half, both halves move work. Set the leaf node up as a site to prevent that.
+    * A lying node could announce this action without performing it. The other nodes check only the result of a
+      `Restart`.
+
     Attributes:
         by: how the new node is chosen. ``"hash"`` uses rendezvous hashing, which gives the same choice on every node.
             ``"load"`` chooses the node with the least load.

@@ -154,7 +154,24 @@ class Healer(Agent):
 
     A healer implements `StandingView`, so you can pass it to agents that need the standings of other agents. Give all
     nodes the same policy and config. If one of its handlers raises an exception, the healer keeps running and keeps its
-    state.
+    state, because a new instance would forget the standings.
+
+    A healer accepts `Fault` events only from agents on its own node, which report the node's own observations or the
+    verdict of a quorum. A new or restarted healer asks all nodes for their standings. It adopts a standing that f + 1
+    nodes report, and counts only live nodes without a quarantined agent. A restart of an agent by its supervision does
+    not change the agent's standing. An agent starts on probation if its node has restarted after recent faults, or
+    returns after it was declared failed. If more nodes fail within `HealingConfig.restart_s` than may be out of service
+    at once, the healer assumes a network outage. Nodes that then return without having restarted are not put on
+    probation.
+
+    `on_restart` and `on_rehost` are called only after a request has arrived, and only if this node has found the fault
+    too or f + 1 other healers have reported the new standing. The witnesses that a request names are ignored, because
+    the sender could have invented them. `on_restart` is also called when supervision has given up on an agent of this
+    node.
+
+    The healer publishes each action as a ``HealingAction`` (from ``agentbus.wire.v1.healing_pb2``). The live event has
+    the topic ``{action}.{node}``, and the durable event has the topic ``{node}``, where ``{node}`` is the healer's own
+    node. While the stream is unavailable, the healer buffers the newest 1,024 entries.
 
     Args:
         policy: the rules that choose the actions for each fault. The default is `Policy()`.

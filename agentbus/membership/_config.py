@@ -150,6 +150,10 @@ def local() -> MembershipConfig:
     """Return the settings for one machine or a lightly loaded rack (``period_s = 0.2``, ``alpha = 3``).
 
     A crashed node is declared failed after 1.1 s in a realm of 12 nodes, and after 1.7 s in a realm of 128 nodes.
+
+    The ping timeout is 0.08 s. Updates go to 3 nodes every 0.1 s, tables are exchanged every 10 s, and dead nodes are
+    remembered for 10 minutes. A node that stalls for longer than the minimum suspicion timeout (0.65 s with 12 nodes,
+    1.26 s with 128) is declared failed.
     """
     return MembershipConfig(
         period_s=0.2,
@@ -172,6 +176,9 @@ def lan() -> MembershipConfig:
     """Return the settings for a data centre (``period_s = 1``, ``alpha = 4``).
 
     A crashed node is declared failed after 6.3 s in a realm of 12 nodes, and after 10.4 s in a realm of 128 nodes.
+
+    These are the defaults of `MembershipConfig`. The minimum suspicion timeout is 4.3 s with 12 nodes, and 8.4 s with
+    128.
     """
     return MembershipConfig()
 
@@ -180,6 +187,9 @@ def wan() -> MembershipConfig:
     """Return the settings for links between continents (``period_s = 5``, ``alpha = 6``).
 
     A crashed node is declared failed after 42 s in a realm of 12 nodes, and after 73 s in a realm of 128 nodes.
+
+    The ping timeout is 2 s. Updates go to 4 nodes every 0.5 s, tables are exchanged every 60 s, and dead nodes are
+    remembered for an hour. The minimum suspicion timeout is 32 s with 12 nodes, and 63 s with 128.
     """
     return MembershipConfig(
         period_s=5.0,

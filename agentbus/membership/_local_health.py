@@ -11,6 +11,9 @@ class LocalHealth:
     The score rises when expected replies are missing, or when other nodes suspect this node. Each answered probe lowers
     it by one. The probe period and timeout are multiplied by ``1 + score``.
 
+    With the default limit, a node probes up to nine times more slowly. The missing replies that count are the nacks of
+    the intermediaries, or the acks of the target if there is no intermediary to ask.
+
     Args:
         limit: The maximum score. 0 disables the multiplier.
     """

@@ -22,6 +22,17 @@ unhealthy declares no failures (`_local_health`).
 Invariants: At most one probe runs at a time. A failure is declared only after a later packet was answered. The node is
 silent after `Leave`, and after a node that started later has taken its name.
 
+Design decisions:
+
+* Nodes are probed instead of agents, because all agents of a node share one connection.
+* The broker's connection events are not used. NATS reports them only to its system account, and they do not reveal a
+  process that hangs.
+* A failure in another node's table is checked instead of trusted. Each side of a partition lists the other side as
+  failed, so all nodes would otherwise suspect each other when the partition ends.
+* A failed probe of a node that is already suspected does not lower the local health. Otherwise, a crash of half the
+  fleet would slow the survivors down just when they have many failures to detect.
+* Apart from epochs, clock values are never compared.
+
 References: Das, Gupta, Motivala: SWIM, DSN 2002; Dadgar, Phillips, Currey: Lifeguard, DSN-W 2018.
 """
 
@@ -47,6 +58,9 @@ class Swim:
 
     The class does no I/O. Its methods return *effects*, such as `Send` and `Broadcast`, which the caller must carry
     out.
+
+    Call `start` once, `handle` for each received packet, and `tick` at `next_deadline`. Carry out the effects in order.
+    A `Notify` effect is an event for the application.
 
     Args:
         name: The node's name.

@@ -62,6 +62,15 @@ class Membership(Agent):
 
     If a handler of this agent raises an exception, the agent keeps running and keeps its state.
 
+    A `PeerEvent` has the kind ``JOINED``, ``SUSPECTED``, ``FAILED``, ``LEFT`` or ``REJOINED``. The ``witnesses`` of a
+    `Fault` are the nodes that pinged the failed node and got no answer. When a node adds or removes an agent, all nodes
+    know it within about a second.
+
+    Two colluding nodes can cause a healthy node to be declared failed (see `MembershipConfig.voices`), until that node
+    receives the report and refutes it. Such a report does not take away the node's leases, invalidate its work or
+    quarantine its agents. If half of all nodes crash at once, it takes a few seconds longer than usual until all of
+    them are declared failed.
+
     Args:
         config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """

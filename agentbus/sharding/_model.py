@@ -18,6 +18,10 @@ from ..transports._stream_specs import FOREVER, REPLICAS, StreamLimits
 class ShardConfig:
     """How a job's work is distributed, committed and verified.
 
+    With n workers besides the holder, of which h = n - f are honest, the checks cost about ``n * (f + 1) / h`` times as
+    much as the work itself. With ``liars=0``, one attestation verifies a segment. By default, each of the two streams
+    holds 256 MiB.
+
     Attributes:
         liars: The number f of workers that may lie at the same time. A segment is verified when f + 1 other workers
             have attested it.

@@ -45,6 +45,22 @@ class ShardWorker(Agent):
     A subclass implements `begin`, `step`, `snapshot` and `restore`. The results of these methods must depend only on
     the shard's inputs. If the ``__init__`` of a subclass does not call ``super().__init__``, it must set ``self.job``.
 
+    Any worker answers a ``ShardStatusRequest`` with a ``ShardStatus`` (both from ``agentbus.wire.v1.sharding_pb2``),
+    which holds the progress of each shard.
+
+    If you wire the healing services by hand, pass the worker to ``Detection(reproducers={"lying": worker})``, and pass
+    `standing` and `accuse` to the constructor. Attributes that you assign later are lost, because a restarted worker is
+    rebuilt from its constructor's arguments. Create the worker first, with ``accuse=lambda *args:
+    detection.accuse(*args)``, and then create ``detection``.
+
+    A new holder discards another worker's unverified segment without a conviction in two cases. Either the segment's
+    checkpoint does not match its hash or makes `restore` or a later `step` raise an exception, or the holder has found
+    the segment to be wrong and its author is no longer running. If the exception persists afterwards, the worker's
+    supervision handles it.
+
+    The attestations of a convicted worker no longer count, so an old segment can become unverified again. If its author
+    is convicted too, that segment and all later segments are processed again.
+
     Args:
         job: The job.
         config: The job's settings.

@@ -9,6 +9,11 @@
 
 Invariants: every write is a compare-and-set on the last entry that was read. A `Conflict` with a newer claim ends the
 processing at once. The state in memory always matches the last live segment of the log.
+
+Correctness depends on the log and not on the lease, because the broker accepts the next segment from only one of two
+holders. Each segment has its own checkpoint, so that a check needs only the previous segment, and a wrong checkpoint
+has one author. Each worker counts the attestations itself, so a holder cannot lie about them. The work of a live worker
+is undone only after a conviction, because a single accuser could itself be the liar.
 """
 
 from __future__ import annotations

@@ -14,6 +14,15 @@ With at most f lying nodes, these invariants hold:
   All worker processes of a node count as that node.
 * After a verdict has ended, only the votes of a later round can convict the agent again.
 * Memory is bounded in size and time.
+
+Design decisions:
+
+* A vote cannot be withdrawn, so neither the order of the votes nor duplicates can change a verdict.
+* Votes are counted by node name, so a lying node cannot gain a second vote by restarting.
+* A denied case counts only against the accuser. Measurements differ between nodes, so a witness is not punished for an
+  honest mistake.
+* Nodes repeat their votes until a case is decided. A node that has the verdict replies to such votes, so that new and
+  reconnected nodes learn it too.
 """
 
 from __future__ import annotations

@@ -93,6 +93,9 @@ class Verdict:
 
     A verdict that is based on measurements also ends with the agent's probation.
 
+    These are the verdicts ``"slow"``, ``"erring"``, ``"overloaded"`` and ``"silent"``. If the fault persists, a new
+    conviction needs new measurements and new votes.
+
     Attributes:
         kind: the kind of fault.
         agent: the convicted agent.

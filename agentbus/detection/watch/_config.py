@@ -20,6 +20,23 @@ class WatchConfig:
     two limits compare an agent with the other agents of its group, which do similar work. The third limit compares the
     agent with its own history.
 
+    A witness confirms an accusation if its own values have been outliers for two thirds of `persist_s`. It denies the
+    accusation if they have been well below the limits for all of `persist_s`. Otherwise, its result is `UNKNOWN`.
+
+    The third limit does not apply to an error rate above 25%. A few failures can occur by chance, so an agent must also
+    have at least three more failures than expected at a rate of 25%, or at the limit if that is lower. An agent that
+    always fails is therefore accused after four messages at the earliest. Copies that all fail, for example because
+    their database is down, excuse one another.
+
+    An agent is idle if it has had no handled or waiting messages for `stale_s`. Idle agents serve only as a baseline,
+    so a report lists at most 16 of them from each group, and counts the rest.
+
+    ``healing=True`` uses settings that tolerate uneven load, and whose cost per node does not grow with the fleet.
+    `monitors` is 2 f + 3, `load_patience` is 4 (12 reports, or about 6 s), `error_floor` is 0.25, `queue_floor` is 256,
+    `probe_s` is about 1, and `stale_s` is 10. `silent_s` is 10 for the network ``"local"``, 30 for ``"lan"`` and 180
+    for ``"wan"``. With ``"wan"``, reports are sent half as often, faults must last twice as long, and latencies below 1
+    s are never abnormal. Votes and verdicts still reach all nodes.
+
     Attributes:
         report_s: seconds between two load reports of a node.
         probe_s: seconds between two probes. With n nodes, each node probes each other node about every

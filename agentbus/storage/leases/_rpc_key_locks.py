@@ -3,6 +3,9 @@
 A handler's writes carry no fencing token, so a lock is never taken from a holder that may still be working. Another
 node takes it only when it has not been renewed for `stale_s`, and its holder gives up `MARGIN_S` earlier. The entry
 of a dead holder expires on the server, so a request that arrives later does not have to wait for `stale_s` again.
+
+The key of a dead process is released within 15 s. During an outage, a handler is cancelled before another node takes
+its key, unless its process is paused or its event loop is blocked.
 """
 
 from __future__ import annotations

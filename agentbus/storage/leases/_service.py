@@ -112,6 +112,10 @@ class Lease:
 
         A later run of the same holder takes the lease over at once. If two running processes use one holder name, both
         can therefore be sure for a moment.
+
+        Otherwise, at most one holder is sure, unless a `judge` reports a live holder as ended. A restore of a backup
+        also ends all leases, which are then acquired again. For up to `stale_s`, both the new holder and an old holder
+        that has not reconnected can be sure.
         """
         return self._machine.sure(asyncio.get_running_loop().time())
 

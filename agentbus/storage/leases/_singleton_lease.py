@@ -4,6 +4,12 @@ A standby takes the lease when it is released, when it is stale, or when the bro
 no connection. Membership does not end the lease, because a holder that membership has lost may still be working.
 
 A holder may therefore start a handler only if it is connected, and has renewed the lease since it last connected.
+
+The holder renews the lease every second. If it cannot do so for 12 s, for example during a broker outage, it stops the
+agent until a node acquires the lease again. Until then, a holder whose server is cut off from its cluster, or that has
+not noticed a lost connection, continues all of its work. A handler whose process was paused can also continue for a
+moment. If one of several workers with the same identity is killed, the takeover waits for that worker's replacement, or
+for 12 s.
 """
 
 from __future__ import annotations
