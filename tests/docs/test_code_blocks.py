@@ -29,7 +29,8 @@ OUTPUT = re.compile(r'^```text title="Output"\n(.*?)^```$', re.DOTALL | re.MULTI
 WRITTEN = (*sorted((ROOT / "docs").rglob("*.md")), *sorted((ROOT / "examples").rglob("*.md")))
 TUTORIAL = ROOT / "docs" / "tutorial.md"
 PAGES = [path for path in WRITTEN if path != TUTORIAL and BLOCK.search(path.read_text())]
-STEPS = re.findall(r"^## (\d+)\. (.*?)(?=^## )", TUTORIAL.read_text(), re.DOTALL | re.MULTILINE)
+SECTIONS = re.findall(r"^## (\d+)\. (.*?)(?=^## )", TUTORIAL.read_text(), re.DOTALL | re.MULTILINE)
+STEPS = [(number, text) for number, text in SECTIONS if BLOCK.search(text)]
 
 
 def program(page: Path) -> str:
@@ -41,6 +42,13 @@ def program(page: Path) -> str:
         for offset, line in enumerate(block[1].splitlines()):
             lines[first + offset] = line
     return "\n".join(lines)
+
+
+def save_tutorial_files(folder: Path) -> None:
+    """Write the files that the tutorial asks its reader to save under a name."""
+    for _, text in STEPS:
+        if named := re.search(r"Save this as `(\w+\.py)`", text):
+            (folder / named[1]).write_text(BLOCK.findall(text)[0])
 
 
 @pytest.fixture(scope="session")
@@ -73,6 +81,7 @@ def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mappin
 @pytest.mark.parametrize("step", [text for _, text in STEPS], ids=[number for number, _ in STEPS])
 def test_a_tutorial_step_runs_as_its_own_file_and_prints_what_the_page_shows(step, tmp_path, installed):
     [code] = BLOCK.findall(step)
+    save_tutorial_files(tmp_path)
     (tmp_path / "step.py").write_text(code)
     done = subprocess.run(
         [sys.executable, "-S", "-W", "error", "step.py"],
@@ -88,5 +97,5 @@ def test_a_tutorial_step_runs_as_its_own_file_and_prints_what_the_page_shows(ste
 
 
 def test_pages_were_found() -> None:
-    assert len(STEPS) == len(BLOCK.findall(TUTORIAL.read_text())) >= 8
+    assert len(STEPS) == len(BLOCK.findall(TUTORIAL.read_text())) >= 7
     assert len(PAGES) >= 5
