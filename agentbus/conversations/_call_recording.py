@@ -2,6 +2,9 @@
 
 The node records each activity as if the handled message had caused another message, so that ``agentbus why`` shows it
 in the tree. The node also records a decision, which the audit log stores in full. Nothing is sent.
+
+The tree shows up to 100 characters of each call. With the id of a single call, ``agentbus why`` shows up to 500
+characters of the arguments and up to 500 of the result.
 """
 
 from __future__ import annotations

@@ -5,6 +5,13 @@ cannot be answered changes nothing. Sizes are in bytes, and the server's own cou
 
 The model summarizes the messages that are dropped. If these messages exceed the context by themselves, they are sent in
 portions, each preceded by the summary of the earlier portions.
+
+A quarter of the context is reserved for the answer, or `longest` tokens if that is less. The size of a request is
+estimated from the server's count for the previous request. If a summary fails or takes more than 60 seconds, the oldest
+messages are dropped and a warning is logged.
+
+Tool results that do not fit into the context are sent in a shorter version, and the session keeps the longer version.
+If an answer fills the context by itself, the next turn sends only its end, so that the model can continue from there.
 """
 
 from __future__ import annotations

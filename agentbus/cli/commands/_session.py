@@ -2,8 +2,8 @@
 
 'ls' lists the sessions of all agents or of one agent, most recently used first.
 
-'show' prints the messages of a session. For tool calls it prints only the tool's name, because arguments and results
-can contain secrets.
+'show' prints the messages of a session, including attachments and messages that are no longer sent to the model. For
+tool calls it prints only the tool's name, because arguments and results can contain secrets.
 
 'rm' deletes sessions of an agent. If the agent is still answering a request in a deleted session, that request fails
 with an error. In a realm with identities, 'rm' needs an identity whose enrolment includes the agent's name.

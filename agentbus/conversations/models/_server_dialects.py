@@ -4,6 +4,18 @@ agentbus adds fields to a request that the program did not ask for: a length lim
 and the unknown fields of earlier answers. Servers disagree about each of them, and none may cause a refusal. So a
 refused request is sent again in another form. If the server names the field, that field is changed. Otherwise the
 likely causes are tried one by one. A form is remembered only when the server has accepted it.
+
+If the server refuses an unknown field of an earlier answer, this and later requests omit the field. If the server
+requires ``reasoning_content`` and an earlier answer lacks it, a single space is sent. If the server refuses the ids of
+earlier tool calls, newly generated ids are sent.
+
+The length limit is sent as both ``max_tokens`` and ``max_completion_tokens``, because some servers ignore one of them.
+A refused field is omitted, and a limit that is too high is lowered. A request is repeated without any limit in two
+cases:
+
+* The program has not set `longest`, and the server has refused the default of 16,384 tokens and the lower limits.
+* The server reports that the limit exceeds the space left in the context window, but not how much is left. The window
+  is then full before the answer can reach the limit.
 """
 
 from __future__ import annotations

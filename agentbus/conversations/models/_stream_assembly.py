@@ -2,6 +2,12 @@
 
 Servers differ in how they number the pieces of calls. A piece belongs to the call of its ``index``, or to the last call
 if it has no ``index``. It starts a new call if it has another ``id``, or names a tool although that call is complete.
+
+An answer is complete only if its finish reason is ``stop``, ``tool_calls``, ``function_call``, ``eos``, ``eos_token``,
+``end_turn``, ``stop_sequence`` or ``tool_use``, in upper or lower case. Any other reason raises an error.
+
+An answer ends with `AnswerCutOff` when its text, reasoning and tool calls together reach 4 MiB, whatever the session's
+limit. It also ends when one chunk of the stream reaches 8 MiB, and that chunk is not charged to any budget.
 """
 
 from __future__ import annotations

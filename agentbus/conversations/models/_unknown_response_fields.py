@@ -3,6 +3,9 @@
 Reasoning models add fields to their answers, and refuse a history that has lost them: DeepSeek's ``reasoning_content``,
 Gemini's signature on a tool call, and Mistral's ``thinking`` parts of the content. The fields are put together from the
 chunks, stored with the message, and sent back to the model that wrote them.
+
+If the reasoning does not fit within the session's size limit, only its start is stored, but signatures stay whole. If
+that still does not fit, the answer is stored without any extra fields.
 """
 
 from __future__ import annotations

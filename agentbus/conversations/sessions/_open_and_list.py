@@ -75,9 +75,20 @@ def session(
     Other turns that open the same session wait until the ``async with`` block ends.
 
     If the handler's request is an `Ask` with a `history`, and `name` is the session of that `Ask`, the session holds
-    that history. The stored messages are used instead only if they continue exactly the same chat. A `temporary`
-    history is not stored at all, except while a durable turn runs. Neither is a question with an empty history that
-    would replace another chat, such as a chat program's request for a title.
+    that history. `name` may also have a prefix that ends with a punctuation mark, as in ``f"{tenant}/{ask.session}"``.
+
+    * A `temporary` history is not stored, except while a durable turn runs.
+    * If the history matches the stored session, the model receives the stored messages, including tool results and
+      summaries. A history matches if it consists of the previous request's history, question and answer, and has the
+      same user. Whitespace and empty messages do not count, and the answer may have ended at the model's token limit.
+    * Chat programs request titles and tags under the chat's name, as a question with an empty history. If the session
+      has tool results or several turns, such a question is treated as temporary, unless it repeats the session's first
+      question. An edited first question also has an empty history, so the tool results of its turn are not stored.
+    * Any other history replaces the session when the model answers. That includes a request for a title with earlier
+      messages, so send such a request without the chat's name.
+
+    A supplied history is shortened like any other. Beyond 100 images or 32 MiB of images, the oldest images are
+    replaced with text placeholders.
 
     Args:
         ctx: The context of the turn.

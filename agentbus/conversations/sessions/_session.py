@@ -84,6 +84,39 @@ class Session:
     A *turn* is one run of a handler for one request, such as a model's answer with all its tool calls. A *durable turn*
     stores each finished step, so that another process can continue the turn.
 
+    **Size.** A question that is too long by itself raises `ModelRefused` if it exceeds the model's context, or
+    `SessionFull` if it exceeds the session's limit, and changes nothing. An answer may use three quarters of the space
+    that the question and the system messages leave, about 192 KiB by default, and then ends with `AnswerCutOff`. The
+    results of one answer's tool calls share the same amount. Short results stay whole, and long results are truncated
+    with a note. With ``overflow="refuse"``, the history is never shortened, and an answer that does not fit raises
+    `SessionFull`. In a durable turn, each answer must also fit into one broker message, 1 MiB by default, and so must
+    the combined results of its tool calls.
+
+    **After a failure.** Some servers refuse an incomplete history, so each request is built from a repaired copy, which
+    also covers messages from `add`. If the server still refuses a request that has an unanswered question or tool
+    result of a failed turn, the request is repeated without those messages. If that succeeds, they stay in the session
+    with ``withheld=True``, and are not sent again. The model's own answers are never withheld. If a content filter
+    objects to an earlier answer, you must therefore delete the session.
+
+    **Images.** An `Attachment` has a `media_type`, and either the bytes (`data`) or an address in the content store
+    (`cid`).
+
+    * The types are ``image/png``, ``image/jpeg``, ``image/gif`` and ``image/webp``. Other types raise `SchemaMismatch`.
+    * An image may have 20 MiB, and a question may have 100 images with 32 MiB in total. More raises `PayloadTooLarge`.
+    * Both the sender and the agent must be among the `readers` of a `cid`, and the content must not be encrypted for a
+      group. Otherwise `Unauthorized` is raised. For a durable turn, list the sender by name, because the turn does not
+      store the sender's role.
+    * The session stores its own copy in the agent's content store, so images do not count against the session's limit.
+      With identities, only the agent can fetch that copy over the network, but local programs that share the agent's
+      store can read it.
+    * The copy is removed when the session is deleted or the image's message is dropped. If the copy's node is not
+      running then, the copy stays until the agent next opens a session on that node. The copies of an expired session
+      are removed within three days.
+    * Earlier images are sent to the model again. They are replaced by short notes if they cannot be fetched within 20
+      seconds, if the request's images would exceed 32 MiB, or if the server refuses the request. The turn continues.
+    * If a process dies during a durable turn, its copies may be lost. The next process reads the current question's
+      images from the stored `Ask`.
+
     Attributes:
         name: The name of the session.
         overflow: What happens when the history reaches its size limit or fills the model's context.

@@ -64,6 +64,25 @@ def tool(
     dataclasses and messages. A synchronous method runs in a thread, where it cannot be interrupted, so it keeps running
     even after its timeout. Up to 64 calls from other agents run at once.
 
+    Arguments can also be described with ``Field(description=...)``. Limits are written as ``cents: int =
+    Field(default=100, le=10_000)`` or ``Annotated[int, Field(le=10_000)]``.
+
+    The model always receives the return value as a tool result, and never as a user message or a system message. It
+    receives at most 32,768 characters, and a truncated result ends with a note that gives the full length. The results
+    of several calls in one answer may be truncated further (see `Session`). A tool is identified by its agent and its
+    name, so a call never goes to another agent.
+
+    An approver sees the arguments, including default values, in the order in which they were passed. If the tool calls
+    another agent, that agent's wait for approval is detected when its ``@rpc`` has `approval`, and when its model calls
+    a tool with `approval`, directly or through further tools. The ``@rpc`` need not stream. A durable turn, or a
+    handler that only forwards the request, must stream the ``Part(waits_for=...)`` chunks to the tool.
+
+    If you pass a method with `approval` directly to the framework of a `Hosted` agent, each call during a turn waits,
+    even without ``Hosted(approval=...)``. If your own code calls the method and the approval is denied, the call raises
+    `Refused`, and so does a call from a task that has outlived its turn. The check uses context variables, so it works
+    in asyncio tasks and in ``asyncio.to_thread``. A call from a bare ``threading.Thread`` or from your own thread pool
+    does not wait.
+
     Args:
         function: The method, if the decorator is used without parentheses.
         tags: Words by which other agents find the tool, in addition to its name and description.
@@ -78,7 +97,8 @@ def tool(
             function raises, the call needs the approval.
         annotations: Hints that a gateway passes to MCP clients, such as ``{"readOnlyHint": True}``. The other keys are
             ``destructiveHint``, ``idempotentHint``, ``openWorldHint`` and ``title``. MCP clients also receive an output
-            schema if the method's return type is a dataclass or a pydantic model.
+            schema and ``structuredContent`` if the method's return type is a dataclass, a pydantic model or a
+            ``TypedDict``.
 
     Raises:
         DefinitionError: The method is defined in a way that does not let a model call it. The message explains what to

@@ -1,4 +1,7 @@
-"""The agents of the team. `docs/guides/team.md` builds them step by step."""
+"""The agents of the team. `docs/guides/team.md` builds a simpler version.
+
+The planner streams one sentence before the plan and one after the results, so that even a slow model shows progress.
+"""
 
 from __future__ import annotations
 
