@@ -12,6 +12,20 @@ repeated.
 * `TurnState` is the result of `Node.turn_state`.
 * `TurnCancelled`, `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
+The request is stored as a durable event, so any node that hosts the agent can run the turn. The behavior's middleware,
+`approval` and `rate` apply before the request is stored. After a takeover, `ctx.sender` is still the original
+requester. A turn does not inherit the caller's deadline, so `ctx.deadline_s` is None. Steps can be nested.
+
+Callers that use `stream` or `stream_all` read the rest of the reply from the journal after a takeover. A caller that
+uses `request` also gets its reply, if the behavior has a `join` function. If a process was only paused and continues
+after the takeover, it can no longer write to the journal, and its handler is cancelled.
+
+The journal is in the bucket ``checkpoints``, under the agent's name. That bucket holds 256 MiB by default, and is
+shared with sessions and checkpoints. While it is full, new turns are refused with `StorageFull`, and running turns
+wait. A turn whose journal exceeds 16 MiB ends with `PayloadTooLarge`. Whenever a turn ends on a node, that node removes
+the journals of its turns that ended more than an hour ago. At the latest, a journal expires seven days after it was
+written.
+
 See also `Node.follow`, `Node.cancel` and `Context.step`.
 """
 

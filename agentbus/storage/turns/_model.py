@@ -43,6 +43,9 @@ class TurnNotFound(AgentBusError):
     """No turn with this id has started, or its journal was removed.
 
     A journal is kept for at least an hour after its turn ends, but for at most seven days after the turn starts.
+
+    `Node.follow` also raises this error for a turn that is still waiting for a process after 15 s. Such a turn is not
+    lost, and runs later.
     """
 
     retryable = True

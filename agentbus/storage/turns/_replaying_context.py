@@ -74,6 +74,8 @@ def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
     that handles the request is cancelled too. If the current turn only moves to another process, the other turn keeps
     running.
 
+    Shared language models use this function, so cancelling a turn also stops its request to the model's server.
+
     Args:
         ctx: The handler's context.
         name: The name of the request, as for `Context.step`.

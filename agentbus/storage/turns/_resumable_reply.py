@@ -3,6 +3,10 @@
 The caller reads the journal itself, from the first part that it has not received. A silent journal proves nothing,
 because a step may take days. So the caller pings the agent during silence: a process that hosts the agent either runs
 the turn or takes it over. The call fails only after `CONTINUE_S` with neither a new part nor an answered ping.
+
+The caller can get `TurnInterrupted` for a turn that never started, if the agent's process died while it was storing the
+request and no other process hosts the agent. `Node.follow` then raises `TurnNotFound`, even when the agent runs again.
+If another process hosts the agent, the caller gets a retryable error instead.
 """
 
 from __future__ import annotations
