@@ -28,6 +28,10 @@ def two_of(*names: str) -> str:
     two people must approve under two different names from this list, for example one as treasurer and one as auditor.
     If any approver rejects the call, the call is refused.
 
+    A person who may approve everything still counts as one person, and so do two keys whose enrolments have the same
+    name. In this example, the `ApprovalDecided` event has the topic ``two_of.treasurer.auditor.chair``, and contains
+    the signed answers of everyone who approved.
+
     Raises:
         DefinitionError: There are fewer than two names, or a name is repeated.
     """

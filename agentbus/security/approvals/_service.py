@@ -40,9 +40,25 @@ class Approvals(Agent):
     seconds. Before an approved call runs, the decision is published as `ApprovalDecided`, with the approval's name as
     the topic.
 
-    When the node or this agent stops, pending calls fail with `Busy`. The tool calls of language models are also kept
-    in the realm's storage. If such a tool call is submitted again, any answer that a person has given in the meantime
-    applies to it.
+    When the node or this agent stops, pending calls fail with `Busy`.
+
+    ``@cooperative``, ``@competitive`` and ``@hybrid`` accept `approval` too. A waiting call counts against the
+    behavior's `mailbox` limit, but not against its `concurrency`, so it does not block other calls. A request that
+    cannot be parsed fails with `SchemaMismatch`, and a request above 256 KiB fails with `PayloadTooLarge`. If a `when`
+    function raises, the error is logged, and the call needs approval. In a realm with identities, a waiting call is
+    withdrawn if the caller's enrolment is revoked or expires.
+
+    **Tool calls of language models.** A tool call is *repeatable* if it is made in a named session or in a durable
+    turn. If the caller disconnects, a repeatable call stays pending, and any other call is withdrawn.
+
+    * Repeatable calls are saved in the realm's storage, and reappear with the same id after a restart, unless they have
+      expired. They reappear immediately if the node has the same name (``--node-name``). Otherwise they reappear within
+      half a minute, on any node whose `Approvals` agent has the same name.
+    * A person can answer a repeatable call until it expires, even after the tool has stopped waiting. The answer is
+      stored for a day. It is used once, for a call with the same tool, arguments, original caller and session, on any
+      node whose `Approvals` agent has the same name.
+    * To save calls, this agent needs a realm with storage, and permission to write keys that start with its name in the
+      bucket ``checkpoints``. If it cannot save a call, it logs a warning, and a restart loses the call.
 
     Args:
         approvers: The public keys, in the NKEY format of NATS (``U...``), of the people who may approve anything on

@@ -1,7 +1,11 @@
 """List the calls that need human approval, and approve or reject them.
 
 'ls' lists the waiting calls of the whole realm, most urgent first. With an ID, it shows that call and its complete
-request.
+request. The list never truncates a request, but shows only the type and size of a request above 2 KiB. If the command
+does not know the message type, it shows field numbers instead of names.
+
+In the column ASKED BY, 'assistant for anna' means that the agent assistant made the call, in a chain of messages that
+anna started. --json adds that chain (causes), and the people who have already approved.
 
 'yes' approves a call, and 'no' rejects it. Both subcommands show the call, sign a decision that is valid for exactly
 this request, and send the decision to the node where the call waits.
