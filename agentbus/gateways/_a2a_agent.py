@@ -82,6 +82,23 @@ class A2aAgent(Agent):
     If an `Ask` has a `history` that the server's conversation does not continue, a new conversation starts. Its first
     message contains the newest 256 KiB of that history as text.
 
+    A question with an empty history, such as a request for a title, never replaces the conversation. A conversation
+    lasts until 30 days after its last question. A task that needs input is continued even if an earlier attempt failed
+    during an outage. If the connection breaks during an answer, the task is polled, and the text continues where it
+    stopped. Redirects and interactive logins work as for `McpTools`.
+
+    * An artifact, or the closing message of a task, becomes `Part.text`. Data becomes JSON, and a file becomes its
+      address or a note that it was left out.
+    * A status message becomes `Part.status`. If the task completes without any other text, these messages become the
+      answer.
+    * If the task needs authorization, the caller gets ``Part(waits_for="authorization")`` with the server's message,
+      such as a link for signing in. The reply stays open.
+    * An unreachable server, status 429 and status 503 raise `NoResponders`. Refused credentials raise `Unauthorized`.
+    * A rejected, failed or cancelled task raises `Refused`, `HandlerFailed` or `TurnCancelled`, with the server's
+      message.
+    * If the task cannot be fetched for 60 s, or a proxy answers the question with 502 or 504, the caller gets
+      `DeadlineExceeded`, because the work may be partly done.
+
     Args:
         url: The base URL of the external agent. Its A2A agent card is read from ``/.well-known/agent-card.json`` under
             this URL.

@@ -2,6 +2,15 @@
 
 A task is a turn, and a ``contextId`` is a session. The SDK's own request handler runs each task in the server's
 process, so we implement `RequestHandler` on top of `TaskManager`.
+
+A2A's compatibility kit (a2a-tck, branch ``1.0-dev`` at 357c4a8) has 265 tests. Against an agent that answers with text
+in durable turns, over JSON-RPC and REST, 118 pass, 130 are skipped for features that the gateway lacks, and 17 fail:
+
+* Ten expect specific texts, files or data, or a message instead of a task.
+* Three expect ``application/json`` over REST, where the SDK sends ``application/a2a+json``.
+* Two fail although the gateway returns the error that A2A requires for an unsupported content type.
+* Two fail because the SDK sends no ``Last-Modified`` with the card, and does not refuse a wrong ``Content-Type`` as the
+  kit expects.
 """
 
 from __future__ import annotations

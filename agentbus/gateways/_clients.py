@@ -1,4 +1,11 @@
-"""The clients of a running gateway. A client is one entry of the clients file, with its limits."""
+"""The clients of a running gateway. A client is one entry of the clients file, with its limits.
+
+If a client loses access to an agent, the effect is the same as if it were deleted. Its open requests are disconnected,
+and its A2A tasks are cancelled.
+
+With OAuth, sessions, A2A tasks, approval prompts, cancellations and idempotency keys belong to the user, and not to the
+client.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Reads and extends ``clients.toml``, which lists the clients of a gateway. The file holds only hashes of keys."""
+"""Reads and extends ``clients.toml``, which lists the clients of a gateway. The file holds only hashes of keys.
+
+A client's ``budget`` has exactly one of ``cents``, ``tokens`` and ``calls``. It may also have ``per``, as in `Budget`,
+and a ``name``, which is the client's name by default. With ``per = "session"``, each chat completion without the chat
+header has its own limit.
+
+An ``approver_key`` signs in one person's name, so it is refused for a client whose ``claims`` lack ``sub``.
+"""
 
 from __future__ import annotations
 

@@ -64,23 +64,111 @@ class Gateway(Agent):
     after the gateway. ``/healthz`` needs no key, and has status 200 while the gateway can take requests.
 
     When the gateway stops, open requests get the node's `drain_s` to finish, and then receive an error.
+    An A2A client can follow the task of a durable turn through another process.
+
+    **HTTP.** Every path works with and without a final slash. Methods whose names start with ``_``, and the internal
+    methods of agentbus, are not served. To keep web pages from calling the gateway, a wrong ``Host`` header gets status
+    421, and a wrong ``Origin`` gets status 403. ``/healthz`` accepts any ``Host``. JSON may nest 64 levels (status
+    400). The gateway accepts 4,096 connections (status 503), if the process may open that many files. A client that
+    stalls for 30 s while it sends or reads is disconnected.
+
+    While a request waits, the gateway sends a comment in a stream of events, or a line break before a JSON body, every
+    15 s. A proxy's usual read timeout of 60 s is therefore enough. The first line break sends status 200, with the
+    header ``Agentbus-Status: in-body``.
+
+    **Chat API.**
+
+    * The question's images become `Ask.attachments`. Images that are not PNG, JPEG, GIF or WebP ``data:`` URLs, audio
+      and files get status 400 in the question, and are replaced with a note in the history.
+    * Tool calls and tool results are left out of the history. System messages or an empty assistant message may follow
+      the last question.
+    * A final assistant message, which a "Continue" button sends, gets status 400. Send "Continue" as a question
+      instead. A ``response_format`` other than ``text`` also gets status 400.
+    * An answer that reaches the token limit or a content filter is no error, and has the finish reason ``length`` or
+      ``content_filter``. In ``usage``, only ``total_tokens`` is counted, and it is 0 for an answer that was cut off.
+    * If an agent does not read `Ask.history`, the earlier messages are written into `Ask.text`, and each question gets
+      a new session name. That text is not shortened, so a chat above the session's limit gets status 400. ``(await
+      node.describe(NAME)).behavior_for(Ask).history`` shows whether an agent reads the history.
+
+    **MCP.**
+
+    * Each chunk and each `Part.status` is sent as a progress notification, and a silent call sends one every 15 s. A
+      tool's result is not shortened.
+    * A failed call returns a result with ``isError``, and so does a result that violates its output schema, such as a
+      NaN, which is sent as text. The structured content of an external server's error is passed on only as text.
+    * An unknown tool, such as the tool of an agent that has stopped, gets the JSON-RPC error -32602, and does not run.
+    * A call is cancelled when the client closes its HTTP response. With version 2025-11-25, ``notifications/cancelled``
+      also works, if it reaches the process that runs the call. A decision about an approval must also reach that
+      process.
+
+    **A2A.**
+
+    * The agent card is at ``/a2a/NAME/.well-known/agent-card.json``. A task's id is the turn's id, which ``agentbus
+      why`` accepts. A ``contextId`` may have 1,024 characters, and becomes `Ask.session` with the client's name in
+      front.
+    * Text and data parts become `Ask.text`. Data is converted to JSON, in which whole numbers below 2^53 stay integers.
+      A message with a file is refused.
+    * The artifact ``answer`` holds the text of all chunks. A final `Part.output` replaces that text in the stored task.
+      A tool call or a `Part.status` becomes a status message in the state ``WORKING``.
+    * In the state ``AUTH_REQUIRED``, the metadata of the status message has ``approval`` and ``questionId``, and a
+      person answers with ``agentbus approve``. A streaming call stays open. A call without streaming returns in this
+      state, or at once with ``returnImmediately``, and the client can then disconnect without cancelling the turn.
+    * `Refused` makes a task ``REJECTED``, and other errors make it ``FAILED``. The status message has the error's text.
+    * A task that is not durable can be streamed or cancelled only through the process that started it. If that process
+      stops, the task fails unless it finishes within `drain_s`. The readers of a durable task receive an error instead,
+      and can subscribe again. Cancelling a durable task works only while its agent runs.
+    * A task that exceeds one broker message, 1 MiB by default, is stored without its question, and if necessary with a
+      truncated answer. A waiting client still receives the whole answer, up to 32 MiB.
+    * If no gateway process runs during the hour after a durable turn has ended, the result may be lost with the turn's
+      journal. The task is then reported as failed.
+
+    **Errors.** A request counts as ``partly_done`` unless the gateway has proof that no handler ran. An error inside
+    the handler, such as a spent budget, is therefore partly done even if no model was called. MCP has the ending in
+    ``_meta`` under ``agentbus/ending``, and A2A has it in the metadata of the status message or error. The text so far
+    is in MCP's result or in A2A's artifact. A question above the session's limit gets status 400. If the model's server
+    fails, clients receive only the kind of failure, and the agent logs the server's address and response at the level
+    ``info``.
+
+    **Idempotency keys.** The header ``Idempotency-Key`` has up to 255 characters, and belongs to one user or client and
+    to one agent. With the official MCP and A2A clients, set it on the HTTP client, and change it before each new call.
+    A repeated A2A message needs the same ``messageId``, but a ``messageId`` alone does not prevent a second run.
+
+    * A replayed response has the header ``Idempotent-Replayed: true``. The same key with another path or body gets
+      status 422. The JSON-RPC ``id`` and MCP's progress token may differ, and the response has the new values.
+    * While the first request runs, a retry waits, and receives the whole response at the end. If the first client
+      disconnects, its request continues for up to 10 minutes. If the first request was not started, the retry runs.
+    * If the first request's process dies, the retry receives an error after 20 s, and does not run. The same happens if
+      the broker stores the claim of the key only after the first request has failed, although the agent never ran.
+    * If the gateway stops during a durable turn, the retry receives the error of that shutdown, even if the turn has
+      completed since.
+    * If the compressed response exceeds the broker's message size, the retry gets status 413, and does not run.
+    * A retry can fail with ``not_started`` before it has read the first response, for example while the broker is
+      unreachable. Repeat it with the same key.
 
     Args:
         agents: The names of the agents to serve.
         port: The port to listen on, or 0 for any free port.
         host: The local address to listen on. To listen on an address other than loopback, you must also set `clients`.
         clients: The path of a ``clients.toml`` file, which lists the permitted clients and the hashes of their API
-            keys. Without this file, clients need no key, and agents see the gateway as the sender of every request.
-        public_url: The address that clients use, such as ``https://example.org/agents`` behind a proxy, or several
-            such addresses.
+            keys. Without this file, clients need no key, and agents see the gateway as the sender of every request. The
+            gateway does not start with an invalid file. If the file becomes invalid later, the gateway logs the error
+            and keeps the previous settings, but a key whose hash is deleted or commented out still stops working. A
+            client is refused if a running agent or node has its name, because the client would get those rights.
+        public_url: The address that clients use, such as ``https://example.org/agents`` behind a proxy, or several such
+            addresses. The proxy may keep or remove the path prefix. ``/openapi.json`` and the agent cards name the
+            address that the client has used.
         tls_cert: A PEM file with the certificate chain. If this argument is set, the gateway accepts only HTTPS.
         tls_key: A PEM file with the certificate's private key.
         allow_origin: The origins of web pages that may call the gateway (CORS), such as ``https://app.example.org``.
-            ``"*"`` allows all origins, and needs `clients`.
+            ``"*"`` allows all origins, and needs `clients`. The origin ``null`` also needs `clients`, because any page
+            can send it. An allowed page may also call a gateway on loopback or in a private network (Private Network
+            Access).
         public_cards: Whether A2A's agent cards can be read without a key.
         chat_header: The HTTP header in which a client of the chat API names a chat. Only named chats have a session.
+            The request's field ``user`` does not name a chat, because some programs send one value for everybody.
         quota_mib: The storage, in MiB, for the tasks, sessions and images of each client that has no quota of its own.
-            The default is 64, or 192 without `clients`.
+            The default is 64, or 192 without `clients`. Without `clients`, all requests share this quota, and durable
+            requests do not count.
 
     Attributes:
         url: The address that the gateway listens on, once it has started.

@@ -4,6 +4,10 @@ An MCP client keeps its list of tools, so a name must never come to mean another
 therefore records the first owner of each name, for all processes and for ever. A tool gets the first of these names
 that is free: its own name, ``AGENT_NAME``, and ``AGENT_NAME_HASH``. The last name needs no record, so it also serves
 while the storage is unavailable.
+
+If several tools with the same name are first seen at the same time, each gets its agent's prefix. A name above 64
+characters is shortened, and ends with a hash. A name with a hash stays valid when the storage returns. Gateways with
+different names have separate records.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 A call that needs an approval normally waits. If the client may approve, MCP has it call twice: the first call ends
 with ``input_required``, and the second call brings the decision. Sending the agent's request again would repeat the
 work before the approval. So the request stays open between the two calls, under a random token.
+
+``make gateways`` runs the ten scenarios of MCP's conformance suite for servers whose tools return text.
 """
 
 from __future__ import annotations

@@ -58,6 +58,20 @@ class McpTools(Agent):
     automatically. If the agent started the server from `command`, it restarts a server that has exited or hangs. If
     language models would not accept a tool's name, the tool is offered under a similar, valid name.
 
+    The agent waits for at most 10 s for the server when it starts, and then retries with pauses of up to 5 s. A call
+    that may have reached the server is never repeated. A call is cancelled at the server after `timeout_s`, or when its
+    caller stops waiting. A gateway passes the tools' annotations and output schemas on to its own MCP clients.
+
+    * A name such as ``weather.today`` becomes ``weather_today``. A name that is too long or not unique ends with a
+      hash.
+    * Structured content follows the text as JSON, unless the text already holds that data. Programs find the JSON in
+      `ToolResult.structured`.
+    * An image, audio or a binary resource becomes a note, such as ``[image left out: image/png]``.
+    * For an HTTP error, the model receives the status, the first 500 characters of the body, and ``Retry-After``.
+
+    Redirects are followed only within the same origin (scheme, host and port), or from HTTP to HTTPS. A person has 5
+    minutes to complete an interactive login while the agent connects.
+
     Args:
         url: The address of a server that uses Streamable HTTP.
         command: The program and arguments that start a server which communicates over standard input and output. Pass

@@ -3,6 +3,14 @@
 Keys come only from the key set that the configured issuer's metadata names. The headers with which a token could name
 its own key, such as ``jku`` and ``jwk``, are never read.
 
+A request without a token gets status 401, with the address of the protected-resource metadata (RFC 9728), which names
+the provider. A token also gets 401 if it has expired, has another audience or issuer, has no subject, is unsigned, or
+is signed with a shared secret or an unpublished key. A valid token that matches no client gets 403. A request that has
+started continues after its token has expired.
+
+RSA, ECDSA and EdDSA signatures are accepted. The keys are fetched again after 5 minutes, or when a token names an
+unknown key. If they could not be fetched since the start, or for an hour, requests get status 503.
+
 References: RFC 9068 (JWT access tokens), RFC 8414 (server metadata), RFC 8725 (JWT best current practices).
 """
 

@@ -5,6 +5,15 @@ Every gateway process adds its charges to that entry about once a second, and at
 
 Agents store the sessions, and only they know whether they store anything. We therefore reserve the size of a question
 while it runs, and measure its session afterwards. One more entry for each session records what was charged for it.
+
+* A task counts with its question and answer, an idempotency key with its response, and a durable request with its whole
+  history and images. A durable request above the broker's message size is stored in the realm's content stream of 1 GiB
+  instead of the log. The journals of durable turns do not count.
+* A session counts until 30 days after its last use. Its images count until it is deleted, even if it has dropped them.
+  For a named chat, the request with the most image data counts.
+* A single chat completion stores nothing, unless it has an idempotency key, or its agent is durable or runs an earlier
+  release.
+* Answers are counted afterwards, so running requests can exceed the quota by the size of their answers.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 In a realm with identities, only the enroller creates buckets, and only once ``agentbus realm push`` has permitted it.
 Until then, the gateway uses the bucket of the sessions, as the release before this bucket did. Entries may therefore
 still be in that *former* bucket, and readers look there too.
+
+A gateway at a site also uses the former bucket. In both cases, the gateway logs a warning.
 """
 
 from __future__ import annotations
