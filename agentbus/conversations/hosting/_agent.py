@@ -71,39 +71,123 @@ class Hosted(Agent):
     The agent answers each `Ask` request with a streaming reply, whose chunks are `Part` messages. The handling of one
     request, with all its model calls and tool calls, is called a *turn*.
 
+    **Output.** A stream also has the text that the model writes before its tool calls. A caller that uses `request`, or
+    a gateway without streaming, receives only the final output. Structured output arrives as JSON at the end. The model
+    receives the attachments of an `Ask` as images. With Pydantic AI, text is streamed before an output validator checks
+    it, and a changed output is sent afterwards. With the OpenAI Agents SDK, no text is sent until the input guardrails
+    have passed, and an agent with output guardrails is not streamed.
+
+    An answer that ends with ``length`` raises `AnswerCutOff`, even if you have set ``max_tokens`` yourself, and the
+    session keeps the text. ``content_filter`` raises `AnswerFiltered`. ``abort``, ``error`` and a missing finish reason
+    raise `AnswerBroken`. In those cases, the text is not kept. A tool call whose arguments are not valid JSON never
+    runs.
+
+    **Sessions.** A session runs one turn at a time, and a turn is cancelled when its caller disconnects. A turn that
+    fails or is cancelled after a tool has run is stored with that tool's call and result. A turn that fails earlier
+    changes nothing. A turn fails with `CheckpointInvalid` if another framework has stored the history, or if the
+    installed version cannot read it. The history stays as it is, so return to the earlier version, use another session,
+    or run ``agentbus session rm``.
+
+    If a server refuses a request because it exceeds the context, the request is repeated with a shorter history, and
+    tools do not run again. Long tool results are truncated first, and then the oldest turns are left out. A rate limit
+    or an outage never shortens the history. A question that is too long by itself fails with `ModelRefused`, and
+    changes nothing.
+
+    **Tools.** The approvals and time limits of other agents' tools still apply. If such a tool fails, hangs or is
+    denied, the model receives the reason as the result. The list is refreshed when an agent with tools starts or stops,
+    and at the end of a turn if it is more than five seconds old. The hosted agent's own tool takes precedence over a
+    tool of the same name, and keeps the framework's time limits and error handling. The target of a handoff has only
+    its own tools.
+
+    **Approvals.** Each call has its own approval, and the signature covers the tool's name and arguments. The
+    ``metadata`` of ``ApprovalRequired`` is not shown. A deferred call of Pydantic AI that needs a result from outside,
+    such as ``CallDeferred``, ends the turn with an error. A graph cannot skip a denied call at a breakpoint, or if the
+    call's ``allowed_decisions`` lack ``reject``, so the turn then ends with `Refused`.
+
+    If the process dies while a run is paused, a durable turn keeps waiting in another process. Otherwise the caller
+    gets an error, which is ``HandlerFailed: Cancelled`` after a graceful stop. The caller then repeats its `Ask` with
+    the same session, text, history and attachments, for which a chat client needs a named chat. The run continues
+    without calling the model again, and an answer that a person has given in the meantime counts if the original caller
+    has the same name. Without `durable`, a tool that was interrupted after its approval needs a new approval.
+
+    **Graphs.**
+
+    * A graph streams the text of its model calls, except calls inside tools and calls with the tag ``nostream``.
+      Parallel calls are sent one after the other. An answer that was not streamed is sent at the end.
+    * The value of an interrupt is sent as JSON unless it is a string. If the interrupt has a ``response_schema``, a
+      reply that is valid JSON is decoded. Parallel interrupts are asked one per turn.
+    * A breakpoint (``interrupt_before`` or ``interrupt_after``) also ends the turn. The next `Ask` updates the state
+      with its input, and the graph continues. No `Ask` resumes a pause that needs an approval.
+    * Pending tool calls are found in the messages of any field of the state, also in the subgraphs that
+      ``graph.get_subgraphs()`` lists. A breakpoint in a graph that a tool invokes cannot be detected, so use the
+      approval middleware there.
+    * The session stores the latest checkpoint of the graph, and of each subgraph that is paused or was compiled with
+      ``checkpointer=True``. To stay within `session_limit`, the oldest turns in ``messages`` are dropped, also in
+      subgraphs, and very long tool results of the latest turn are truncated. If the rest does not fit, the turn fails
+      with `SessionFull`.
+    * The state is loaded without ``pickle``. An object is restored if its class appears in the annotations of the state
+      or of a node's input, or if LangGraph lists the class as safe. Other objects come back as plain data with a
+      warning, including the result of a ``@task`` that is read after a pause. Return plain data from a task, or name
+      its class in the state. A ``Document`` in the artifact of a ``ToolMessage`` comes back as a dictionary.
+    * A graph that was compiled with a store keeps that store. In the store that any other graph gets, values must be
+      serializable as JSON, and items stay until the graph deletes them. A search supports filters, but ignores
+      ``query``, because there is no vector index. An ``async`` node must use the ``async`` methods.
+
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
         name: The name on the bus. The default is the agent's own name in kebab case, or ``hosted`` if it has none.
         tools: Search terms for other agents' tools, as for `Context.tools`. ``"agent:git"`` selects exactly the tools
-            of the agent ``git``. For a LangGraph graph, use `langchain_tools` instead.
+            of the agent ``git``, and ``"agent:git log"`` only those that match ``log``. For a LangGraph graph, use
+            `langchain_tools` instead.
         deps: A function or coroutine function that is called as ``deps(ask, ctx)`` for each request. Its result is
-            passed to the framework as the dependencies, the context or the configuration, depending on the framework.
+            passed as ``deps`` to Pydantic AI, and as ``context`` to the other frameworks. For a graph, a dictionary
+            with the key ``configurable`` is also the ``config``. Any other dictionary becomes
+            ``config["configurable"]`` if the graph has no ``context_schema``. agentbus always sets ``thread_id``.
         budget: The budget that each model call is charged to. If a call could cost more than the budget has left, the
-            call is not made.
+            call is not made. A call counts once, even if the HTTP client retries it or a ``FallbackModel`` tries
+            several models. A budget that is attached to the request is charged too.
         price: A pair of prices in cents, for a million input tokens and for a million output tokens. A budget in cents
             requires a price.
         longest: The maximum number of tokens in one answer from the model. If the budget counts tokens or cents, the
-            default is 16,384.
+            default is 16,384. If the server refuses the limit, the request is repeated with a lower limit. For a graph,
+            an answer of more than `longest` chunks ends with `AnswerCutOff`.
         durable: Whether another process continues a turn if this process dies. The OpenAI Agents SDK does not support
-            this option.
+            this option. With Pydantic AI, tool results must be serializable as JSON, and dynamic instructions,
+            validators and output functions run again. A graph continues from its last checkpoint. If the model was
+            interrupted, a streaming caller sees the partial answer, followed by the new answer in a new paragraph.
         approval: The name of the approval that a call needs if the framework pauses for it. Without `approval`, such a
             pause is an error. The node must host an `Approvals` agent.
-        overflow: What happens when the history exceeds the session's limit or the model's context: ``"drop_oldest"``,
-            ``"summarize"`` or ``"refuse"``, as for `session`.
+        overflow: What happens when the history exceeds the session's limit or the model's context. ``"drop_oldest"``
+            drops the oldest turns until a full session has half its limit, and always keeps the latest turn.
+            ``"summarize"`` replaces those turns with a summary, which is charged like any other call. ``"refuse"``
+            fails with `SessionFull`. If the refused turn has called a tool and exceeded `session_limit`, all later
+            turns are refused before they start.
         keep_handoffs: For the OpenAI Agents SDK, whether a turn starts with the agent that ended the previous turn.
-        to_input: For a graph, a function that makes the graph's input from the `Ask`.
+            That agent is found by its name among the handoffs. The hosted agent's input guardrails still run in every
+            turn.
+        to_input: For a graph, a function that makes the graph's input from the `Ask`. For a graph without ``messages``,
+            this function must also read any `Ask.history` and `Ask.system_messages`.
         to_answer: For a graph, a function that makes the answer from the graph's final state. A graph without
             ``messages`` needs both functions. They may be coroutine functions.
         stream_nodes: For a graph, the names of the nodes whose text is streamed. The default is all nodes.
-        own_checkpointer: For a graph, whether its state stays in the checkpointer that it was compiled with.
-        approve_interrupts: For a graph, whether every interrupt goes to the approvers instead of the caller.
+        own_checkpointer: For a graph, whether its state stays in the checkpointer that it was compiled with. The
+            session's name is then the ``thread_id``, and agentbus neither limits nor deletes the checkpoints. An `Ask`
+            with a client's history uses the session instead, because the thread cannot be compared with that history.
+            If a resumed node fails, the next `Ask` retries the node with the earlier answer to its interrupt.
+        approve_interrupts: For a graph, whether every interrupt goes to the approvers instead of the caller. This
+            includes breakpoints. The approvers see the node's name and the interrupt's value. After an approval,
+            ``interrupt`` returns True. After a denial, the graph does not continue, and the caller gets `Refused`.
 
     Attributes:
         session_limit: The maximum size of a session's history, in bytes. When the history exceeds this size, the oldest
             turns are dropped. To change the limit, override this attribute in a subclass.
-        store_limit: The maximum size in bytes of the store that a graph gets if it has none.
-        streams: Whether text is sent while the model writes it. If false, only the final output is sent.
-        run_options: Further keyword arguments for the framework's run method, such as ``{"max_turns": 30}``.
+        store_limit: The maximum size in bytes of the store that a graph gets if it has none. The default is 16 MiB. A
+            write beyond the limit raises `StorageFull`.
+        streams: Whether text is sent while the model writes it. If false, only the final output is sent. Override this
+            attribute in a subclass.
+        run_options: Further keyword arguments for the framework's run method, which a subclass sets. For example,
+            ``{"max_turns": 30}`` raises the limit of ten model calls in the OpenAI Agents SDK. agentbus merges its own
+            additions with your ``capabilities``, ``run_config``, ``hooks``, ``config`` and callbacks.
 
     Raises:
         DefinitionError, ConfigurationError: An argument is invalid.

@@ -6,6 +6,9 @@ whichever handler runs first starts the reservation of a call, and an asynchrono
 
 A callback cannot change a request. The two methods through which a chat model generates are therefore wrapped, so that
 a history can be shortened. The wrappers do nothing for calls that do not belong to a hosted turn.
+
+A request cannot be shortened if the graph calls ``model.astream(...)`` itself, or puts its history into one string. If
+the turn has sent nothing yet, it is then repeated with the newer half of the history, without a summary.
 """
 
 from __future__ import annotations

@@ -8,6 +8,13 @@ The session's progress records how the previous run has stopped:
 * ``ran`` and ``answer``: what the next turn adds to the messages before its question.
 
 Whether an interrupt needs a signature is always read from the interrupt itself, so no `Ask` can resume it.
+
+A client's history and a summary enter ``messages`` as LangChain's message objects, even if the graph's own items are
+dictionaries. An abandoned tool call gets a result only in ``messages``. A call whose arguments are not valid JSON is
+one of the message's ``invalid_tool_calls``, as it is without streaming.
+
+A truncated text is an error only if it becomes the answer, so a short summary may be truncated. A text counts as the
+answer if the output contains its letters and digits, and if it has at least 20 of them or makes up half of the output.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 
 The text of an `Ask` never decides anything here. An `Ask` that repeats the paused question makes the run wait for the
 approvers again. Any other `Ask` abandons the run. Its calls are never made, and their approvals are withdrawn.
+
+A signature that was already given for an abandoned run is discarded. If another node asked the approvers, that node
+lists the calls for up to 30 more seconds. The calls of a deleted session are not made either, but they stay listed
+until they are answered or expire.
 """
 
 from __future__ import annotations

@@ -67,6 +67,9 @@ class Adapter(ABC):
         """Answer one question, and store the history.
 
         The task that runs this method is cancelled if the caller stops waiting for the answer.
+
+        If the model's server reports an overflow of the context before the turn has sent anything, this method is
+        called again with the newer half of the history.
         """
 
 
@@ -77,7 +80,8 @@ class HostedTurn:
         ctx: The context of the request.
         session: The name of the session.
         durable: Whether `step` stores its results, so that another process can continue the turn.
-        text: The question.
+        text: The question. If a client supplies a history or system messages that the session does not have, the text
+            starts with a transcript of them.
         images: The attachments of the question.
         deps: The result of the `deps` function that was passed to `Hosted`, or None.
         tools: The tools of other agents that match the search terms in ``Hosted(tools=...)``.
@@ -208,6 +212,8 @@ class HostedTurn:
         Use `begin` and `end` if the framework reports its model calls and tool calls through callbacks. Wait for the
         returned future before the framework makes the call. If you never call `end` with the same key, the context
         manager is exited when the turn ends.
+
+        `call` is the result of `model_call` or `tool_call`, and `key` is any hashable value that identifies the call.
         """
         entered, ended = Future[None](), self._open.setdefault(key, Future())
         if isinstance(call, ModelCall):
