@@ -18,6 +18,18 @@ class Folder:
 
     Pass the store to a `Ledger` or a `Witness`, which calls the store's methods for you.
 
+    Each batch of records is appended to a journal and synced, and then survives ``kill -9``. It also survives a power
+    failure if the disk honors ``fsync``. On macOS, full durability would need ``F_FULLFSYNC``, which is not used. Until
+    the next checkpoint, a record has only checksums. A damaged last batch is treated as an interrupted write, and
+    discarded. The file system must support ``flock``.
+
+    The files follow the C2SP specifications tlog-tiles, tlog-checkpoint and tlog-cosignature, so other transparency-log
+    tools can read them. The only addition is ``witnessed``, the newest checkpoint that has enough cosignatures.
+
+    On Linux 5.8 or later with ext4 or XFS, a checkpoint of more than three files syncs the whole file system in one
+    call. This is normally faster, but other programs that write a lot can delay it. Other systems sync each file
+    separately.
+
     Args:
         path: The folder, which is created if it is missing.
         sync: Whether each write waits until the data is on disk. With False, a power failure can lose or damage data,

@@ -127,6 +127,9 @@ class InBucket:
     If two processes have opened the same log, the process that writes first continues, and the other process gets
     `LedgerInvalid` for every write. A writer also gets this error if a restore from a backup has lost its last write.
 
+    Use this store on a node without a disk, and fetch the files for an audit with `download`. A record is limited to
+    about 4 KiB, and each batch needs an atomic commit on the broker, which takes several milliseconds.
+
     Args:
         name: The bucket's name.
         under: A prefix for all keys of this log, so that several logs can share a bucket. In a realm with identities,

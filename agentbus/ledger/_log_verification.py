@@ -70,6 +70,13 @@ def verify(
 ) -> Report:
     """Audit the log in a folder, and return a `Report`. The log's writer may keep appending during the audit.
 
+    If records or tiles were altered, reordered, removed or inserted, the audit reports the first affected record. If a
+    record and its tile were altered consistently, the audit can identify only the tile, and reports its 256 records.
+
+    Only a witness's checkpoint reveals that the log was truncated to an older checkpoint, or rewritten and signed
+    again. The audit then reports the first missing record, or the first record after the newest checkpoint that still
+    matches. Pass several checkpoints from different times to locate the change more precisely.
+
     Args:
         folder: The log's folder.
         keys: The log's key (of type `NOTE`), and its witnesses' keys (of type `COSIGNATURE`). Without the log's key no

@@ -88,6 +88,27 @@ DEFAULT = (
 They record the complete payloads of conversations, agreements, escrow replies, and decisions that bidders, healers or
 people have made. For calls to other agents' tools, they record only metadata (`Keep.FACTS`). They skip all other
 messages that agentbus itself defines. For every remaining message, they record the SHA-256 digest of the payload.
+
+Rules use full type names, such as ``agentbus.wire.v1.Ask`` for ``Ask``. Heartbeats, probes, votes and cosignatures are
+not recorded. Records of the kinds ``received`` and ``done`` need the middleware `Ledger.records`.
+
+* A job's offer, bids, refusal, award and completion, and a call's wait for approval and its outcome, are ``decided``
+  records of the type ``agentbus.decision``. The subject is the id of the job or call, and the payload is JSON.
+* A call of a model or a tool has the same type, with its own id as the subject. The field ``message`` is the id of the
+  message that the agent was handling. The payload has a model's token counts, or a tool's arguments and result, each
+  cut to 500 characters and without secrets. Excluding ``agentbus.decision`` also removes the records of jobs and
+  approvals.
+* ``AnswerRequest`` is a person's signed answer, whether valid or not. ``ApprovalDecided`` includes that answer as
+  ``proof``, which ``verified_answer(proof.signed, proof.key)`` verifies without the log. The ``received`` and ``done``
+  records of the approved call have the `Record.message_id` of the approved request. Approvals are in the log of the
+  node that hosts `Approvals`.
+* ``Ask`` is a question to a language-model agent. One ``Part`` record holds all chunks of the answer, the names of the
+  tools and the token count. An answer is split if it takes longer than 10 s or exceeds the size of a record, so a
+  killed process loses up to 10 s of chunks.
+* ``CallTool`` and ``ToolResult`` are calls of other agents' tools, whose payloads may contain secrets.
+* ``Fault``, ``PeerEvent`` and ``HealingAction`` are ``decided`` records, which are written even with ``hear=False``.
+* ``EscrowReply`` is a call that the node's `EscrowLedger` has executed or refused, with the request and its sender. A
+  settlement is therefore in the log of that node.
 """
 
 

@@ -48,6 +48,14 @@ STOP_S = 1.5
 class Ledger(Agent):
     """An agent that keeps an append-only, tamper-evident audit log of the events on its node.
 
+    The agent is not related to the escrow ledger. `witnesses` has no default, so that a log without witnesses is an
+    explicit choice. The log never waits for a witness. If the queue is full, the ledger drops new records, counts them
+    in `lost`, and logs an error within half a second.
+
+    The log hashes the bytes that it has written, and never serializes a message again, because protobuf can encode the
+    same message in different ways. Give ``str(Key.of(signer))`` to auditors and witnesses over a channel that they
+    trust.
+
     Args:
         store: The storage for the log's files, a `Folder` or `InBucket`.
         signer: The key that signs the log. The key's name becomes the log's name (its *origin*), such as

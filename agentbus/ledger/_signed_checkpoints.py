@@ -175,6 +175,8 @@ def is_fork(one: bytes, other: bytes, key: Key) -> bool:
     hashes.
 
     Raises `LedgerInvalid` if a note does not belong to the log.
+
+    A fork proves that the log's key was misused, but does not show who misused it.
     """
     first, second = open_checkpoint(one, key)[1], open_checkpoint(other, key)[1]
     return first.size == second.size and first.root != second.root

@@ -42,6 +42,9 @@ _EVIDENCE = (Outcome.FORK, Outcome.ROLLBACK, Outcome.INCONSISTENT)
 class Witness(Agent):
     """An agent that cosigns a log's checkpoint only if it extends the checkpoints that the agent has cosigned before.
 
+    To get the witness's newest checkpoint, call `held`, send the agent a ``HeldRequest``, or read the file
+    ``witness/.../checkpoint`` in its folder. Do not store the witness's secret key on the log's machine.
+
     Args:
         store: A `Folder` or `InBucket` for the witness's files. Nothing else may use this store.
         signer: The witness's key, which must not sign anything else.

@@ -51,6 +51,48 @@ class Monitor(NodeExtension):
     runs until the node has stopped. The monitor sends no messages, so it has no name in the realm. When you enroll the
     node's identity, you therefore do not need to list the monitor among the node's agents.
 
+    The metrics have the prefix ``agentbus_``, and the labels ``agent`` and ``agent_class``:
+
+    | metric | further labels |
+    |---|---|
+    | ``messages_total`` | ``behavior``; ``outcome``: handled, failed, refused, expired, dropped or malformed |
+    | ``received_messages_total``, ``limited_messages_total``, ``busy_seconds_total`` | ``behavior`` |
+    | ``dead_letters_total``, ``lost_events_total`` | ``behavior`` |
+    | ``handler_duration_seconds``, a histogram from 0.5 ms to 5 minutes | ``behavior`` |
+    | ``agents`` | ``state`` |
+    | ``queued_messages``, ``restarts_total`` | none |
+    | ``durable_waiting_events``, ``durable_retrying_events`` | ``durable`` |
+    | ``tool_calls_total``, ``tool_failures_total``, ``tool_seconds_total`` | ``tool`` |
+    | ``model_calls_total``, ``model_failures_total``, ``model_seconds_total``, ``model_cents_total`` | ``model`` |
+    | ``model_tokens_total`` | ``model``; ``direction``: input or output |
+
+    Metrics that start with ``agentbus_node_`` describe the node: ``connected``, ``ready``, ``open_calls``, and counters
+    of sent frames, received frames and lost messages. ``/metrics`` also serves the default registry of
+    ``prometheus_client``, with the process's CPU time and memory and your own metrics. No label holds a message id, a
+    session or a node's name, so distinguish nodes by Prometheus's label ``instance``. A node with more than 200 agents
+    sums them by class, with ``agent="*"``.
+
+    `Node.statistics` has the same counters, in the mappings ``behaviors``, ``tools``, ``models`` and ``durables`` of
+    each agent. They are counted as follows:
+
+    * A durable turn is counted once, when it ends. A cancelled turn is ``expired``, like a request whose caller has
+      left.
+    * Live events that arrive in one frame each get the mean of their durations. The histogram omits ``@every`` methods.
+    * A tool's failures include timeouts and invalid arguments, and its time excludes the wait for an approval. A call
+      counts at the agent that has the tool, or as the caller's failure if that agent does not answer.
+    * A model's calls count at the agent that hosts it, and its cents only with ``Model(price=...)``. The tokens of an
+      answer that is interrupted before the server has reported them are not counted.
+    * Beyond 256 tools or 256 models of an agent, further ones are counted as ``(other)``.
+    * Waiting events have not been fetched yet, and retrying events have failed. Both counts are at most 5 s old, and
+      keep their values while the broker is unreachable. Until an event's first retry, only the node on which it failed
+      counts it.
+
+    With ``agentbus run --workers`` or ``--heal``, the parent serves the routes for all workers. Each series then has
+    the label ``worker``, so use ``sum without (worker) (...)`` for totals. ``agentbus_worker_up`` is 0 for a worker
+    that does not answer within 3 s, and ``agentbus_worker_restarts_total`` counts restarts. ``/readyz`` fails until
+    every worker has started once, and then succeeds while any worker is ready. ``/healthz`` returns 503 if no worker
+    answers within 3 s, and none is starting or waiting for its restart.
+
     Args:
         port: The port to listen on, or 0 for any free port.
         host: The local address to listen on. Use ``0.0.0.0`` in a container.

@@ -70,6 +70,27 @@ def spans(
 
     Spans are recorded for requests, jobs, durable events, turns, tool calls and model calls.
 
+    | span | recorded for |
+    |---|---|
+    | ``process AGENT.METHOD`` | a handler; for a durable turn, its request and each process that runs it |
+    | ``invoke_agent AGENT`` | a durable turn, or a block ``async with ctx.session(...)`` |
+    | ``chat MODEL`` | a call of a model, with its token counts |
+    | ``execute_tool TOOL`` | a call of a tool |
+
+    The attributes follow version 1.38.0 of the semantic conventions for messaging and for generative AI. A session's
+    name is in ``gen_ai.conversation.id``. With `content`, a model's span has the answer and the last eight messages,
+    each cut to 1,000 characters. Spans of other libraries become children of the handler's or tool's span. A handler
+    that raises has the status ``ERROR`` and an ``error.type``, which is ``DeadlineExceeded`` at the request's deadline.
+    It is not an error if the caller leaves earlier.
+
+    ``ctx.trace`` identifies the handler's span as a W3C ``traceparent``. A message carries this header only if its
+    trace started outside agentbus, through ``node.with_trace`` or another NATS client's header, or if it results from a
+    repeated delivery of a durable event. Sending creates no span. If a handler without a span sends a message, the
+    receiver's span belongs to the same trace, but refers to a parent that was never recorded.
+
+    Set a global provider before you call this function or `run`. If the collector is unreachable, the SDK drops spans
+    in a background thread, and agents are not slowed down. An exiting process waits up to 2 s for the export.
+
     Args:
         sample: The fraction of traces to record, from 0 to 1. Use the same value on all nodes. By default, the sampler
             of `provider` decides which traces to record. You can choose that sampler with ``OTEL_TRACES_SAMPLER``. If

@@ -113,6 +113,45 @@ class Guard:
 
     It implements `FrameGuard`.
 
+    A node with an `Identity` has a guard already. Without an enroller, create an issuer's `KeyPair`, sign an
+    `Enrolment` for each node with `signed_enrolment`, and pass ``issuers={issuer.key: "agent"}``. Refusals are logged
+    at a limited rate.
+
+    The signature covers a frame's exact bytes, its subject and its reply subject. A job's result is accepted only from
+    the agent that won the job, and an unsigned reply only if the request was sent with ``plain=True``. A refused signed
+    request gets no reply, because it could be an attacker's copy, and an error would make the real sender's call fail.
+
+    To detect replays, the guard remembers the last 4,096 frame numbers of each sender and subject, and refuses lower
+    numbers. It also refuses live frames that are dated before its own start. A sender whose clock is 1 s slow is
+    therefore refused for the first second. If a sender's clock is 1 s fast, a receiver that restarts within that second
+    can accept a replay.
+
+    Before a durable event is handled, the guard stores the event's position as a *claim* in the stream
+    ``agentbus_{realm}_seen``, and refuses copies at other positions. Claims come first because two nodes of one
+    consumer could otherwise each handle a copy. Events with the same sender and subject share one write, which covers
+    everything that has arrived since the previous write.
+
+    With `batch_signatures`, up to 64 durable events of one loop iteration share a signature and an acknowledgement. A
+    single event does not wait for others. Each event carries a Merkle proof of at most 193 bytes, so it can be verified
+    alone, even as a dead letter. If another node writes to the stream at the same moment, the sender falls back to one
+    acknowledgement for each event for up to about a minute, but still shares the signatures.
+
+    Signatures have these limits:
+
+    * The broker can delay and drop messages, and can falsely report "no responders". With ``plain=True``, a reply is
+      matched only by a number, so an attacker who guesses that number can send such a report too.
+    * A leaked key can sign durable events, and backdate them to any time at which its enrolment was valid. Run
+      ``agentbus realm rotate DIR ROLE --cut`` for the node's role.
+    * A malicious node can withhold durable events from a consumer with false claims, or stop all durable events by
+      filling the 64 MiB of the claims' stream. Revoke the node, purge ``{realm}.seen.{node}.>``, and restart the
+      consumers.
+    * A consumer has room for about 10,000 combinations of agent, subject and run of the node for each sending key, and
+      then forgets the least recently used. An event of an unknown combination becomes a dead letter unless it is newer
+      than all forgotten events, so do not send durable events on very many subjects.
+    * Anyone who may write to the event stream can publish a message with the id of a future event, which the broker
+      then drops as a duplicate. ``publish(durable=True)`` raises `StorageFailed` in this case, so publish the event
+      again.
+
     Args:
         pair: The node's key pair.
         enrolment: The node's signed enrolment (`signed_enrolment`), which lists the names that the node may use.

@@ -58,6 +58,27 @@ FOLLOWERS = ("agent", "operator")
 class Identity:
     """The identity of one node: its credentials, their renewal, and the guard that signs its frames.
 
+    An identity file holds an Ed25519 key, a JWT that the broker checks, and the enrolment that other nodes check. It
+    also holds the servers' addresses, the certificate authority, and the keys that verify other nodes' enrolments. If
+    another program rewrites the file, a running node loads it within two seconds.
+
+    nats-server closes a connection when its JWT expires. After a renewal, the node therefore opens a new connection
+    before it closes the old one, so no message is lost or delivered twice. The old connection stays open for 10 s, to
+    receive replies to earlier requests. While both are subscribed, a request or a message to a named agent arrives on
+    only one of them, so a later message can arrive first. Other messages can arrive on both, and the node drops the
+    second copy. If a program that does not use agentbus sends two identical messages at that moment, one may be
+    mistaken for a copy.
+
+    If the identity expires, because no enroller was available or the node was down, the broker refuses the node. The
+    roles ``agent`` and ``observer`` also have restricted credentials, which stay valid for 7 more days and allow only a
+    renewal. The node tries to renew at least once a minute, and a late renewal restores its vote. After the 7 days, or
+    with another role, you must enroll the node again.
+
+    The log event ``identity not renewed`` reports that no enroller has replied, or that the renewal was refused. For an
+    identity that is valid for more than a day, the entry gives the expiry date, and repeats daily during the last 30
+    days. ``a certificate expires soon`` is logged daily, with the date and the remedy, during the last 30 days of the
+    server's certificate, the realm's authority, or a long-lived identity that the node does not renew.
+
     Args:
         credentials: The initial credentials.
         path: The file in which to store renewed credentials. With None, they are not stored. If the file cannot

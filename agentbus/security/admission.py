@@ -12,6 +12,9 @@ an applicant is honest.
 
 Every policy uses bounded memory, and a policy that declines remembers only used nonces. Nobody can vouch for itself. A
 voucher counts once, for one application, until it expires.
+
+Reference: J. Douceur, The Sybil Attack (IPTPS 2002), which shows that a network without an enrolling authority cannot
+tell whether many identities belong to one owner.
 """
 
 from __future__ import annotations
@@ -222,6 +225,9 @@ def _word(body: bytes, until_s: int) -> bytes:
 class Quorum:
     """Admits a newcomer if at least `k` different members have vouched for it by signing its application.
 
+    This protects against up to ``k - 1`` malicious members. By default, a member may vouch if it has a vote or the role
+    ``operator``.
+
     Args:
         k: The number of members that must vouch.
         members: The public keys of the members that may vouch. The default is `Application.members`, the members that
@@ -273,6 +279,8 @@ class Puzzle:
     A puzzle slows a Sybil attack, but does not stop it. A GPU computes a billion hashes a second, so with ``bits=20``
     it creates a thousand identities a second. Use `Quorum`, `Quota` and `Probation` against such attacks. Reference: A.
     Back, Hashcash (2002).
+
+    The option ``--admit puzzle:BITS`` accepts at most 24 bits.
 
     Args:
         bits: The number of leading zero bits in the hash, from 1 to 64.
@@ -336,6 +344,9 @@ class Quota:
 
     Newcomers without a sponsor are counted together. If a key applies again under the same node name, it is not counted
     again. If the key applies under another node name, it counts as a further newcomer.
+
+    A newcomer counts against a member only if that member has signed its application, so nobody can use up another
+    member's quota. Only the first voucher counts, so that one newcomer does not use the quotas of several members.
 
     Args:
         per_sponsor: The maximum number of newcomers that one sponsor may bring in during a period.

@@ -22,9 +22,7 @@ from tests.cli import forked
 from tests.nats_server import free_cluster_port
 
 ROOT = Path(__file__).parents[2]
-PAGES = [
-    ROOT / "docs" / "guides" / f"{name}.md" for name in ("identities", "operating-a-realm", "admission", "join-tokens")
-]
+PAGES = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("identities", "operating-a-realm", "admission")]
 """In this order: the second one goes on with the last realm of the first."""
 BLOCK = re.compile(r"^```console\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 MODULE = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -145,11 +143,11 @@ def chapters() -> list[list[tuple[str, list[str]]]]:
 
 def test_all_commands_are_in_a_chapter() -> None:
     assert sum(map(len, chapters())) >= 30
-    assert len(chapters()) == 4
+    assert len(chapters()) == 3
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("chapter", chapters(), ids=["one machine", "a cluster", "admission", "join tokens"])
+@pytest.mark.parametrize("chapter", chapters(), ids=["one machine", "a cluster", "admission"])
 def test_each_command_runs(shell: Shell, chapter: list[tuple[str, list[str]]]) -> None:
     shell.port = str(free_cluster_port())
     for command, shows in chapter:

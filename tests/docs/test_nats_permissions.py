@@ -1,4 +1,4 @@
-"""docs/guides/nats-permissions.md is true: each feature works with exactly its permissions, and uses each of them."""
+"""Each feature works with exactly its permissions in docs/guides/own-nats.md, and uses each of them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ..nats_server import NatsServer
 from ..waiting import until
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "guides" / "nats-permissions.md").read_text()
+PAGE = (ROOT / "docs" / "guides" / "own-nats.md").read_text()
 TABLE = PAGE.partition("| feature | publish | subscribe |")[2].partition("\n\n")[0]
 FEATURES = {
     feature.strip(): tuple(re.findall(r"`([^`]+)`", cell) for cell in (publish, subscribe))
@@ -287,11 +287,10 @@ async def test_what_is_not_permitted_is_logged_and_the_request_ends_with_its_dea
 
 
 async def test_the_configuration_lets_agents_talk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    block = re.search(r"^```conf\n(.*?)^```$", PAGE, re.M | re.S)
-    assert block is not None
+    accounts = (ROOT / "examples" / "deployment" / "restricted-accounts.conf").read_text()
     monkeypatch.setenv("OPERATOR_PASSWORD", "secret-o")
     monkeypatch.setenv("WORKER_PASSWORD", "secret-w")
-    server = NatsServer(tmp_path, extra=block[1]).start()
+    server = NatsServer(tmp_path, extra=accounts).start()
     try:
         urls = f"nats://worker:secret-w@{server.where}", f"nats://operator:secret-o@{server.where}"
         for scenario in (publishes, hears, asks, answers, answers_clients):

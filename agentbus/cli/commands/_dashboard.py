@@ -6,6 +6,25 @@ the access token, which is stored in the folder $AGENTBUS_HOME.
 
 In a realm with identities, connect with an identity that has the role 'operator' to see all data and use all controls.
 This command needs the extra `web`.
+
+The role 'observer' sees only nodes, agents, faults and the failures that occur during polling. The role 'approver' only
+sees and answers the calls that wait for approval.
+
+The link signs a browser in with an HttpOnly, SameSite=Strict cookie. A request whose Host or Origin header names
+another site gets the status 421 or 403. A proxy may forward requests with or without the path of --public-url.
+
+A notification has the fields text, realm, status ('firing' or 'resolved'), kind, key, title, since, count, error,
+cause, explanation, remedy and link. The link contains no token. The effect of another problem is posted only if it
+outlasts its cause, but lost events are always posted. A failed post is retried, and a restart repeats no posts. Posts
+use no HTTP proxy, and follow no redirects.
+
+The metrics have the prefix agentbus_realm_ and the label realm. They are, with their further labels: problem (kind,
+title), whose value is the problem's count; connected; nodes; readable (source), which is 0 while a source's metrics are
+absent; server_up (server); stream_messages, stream_bytes, stream_limit_bytes, stream_replicas, stream_offline_replicas
+and stream_replica_lag (stream); durable_waiting_events, durable_oldest_event_age_seconds and durable_subscribers
+(durable); singleton_up and singleton_checkpoint_age_seconds (agent); uplink_up (site); uplink_waiting_events (site,
+at); and expiry_timestamp_seconds (subject). An event waits until it has been handled, or until a singleton's checkpoint
+contains it.
 """
 
 from __future__ import annotations

@@ -197,6 +197,10 @@ def _asked(wanted: Wanted, realm: str) -> dict[str, Any]:
 
 
 def _vouch_words(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Vouch for the enrolment request of a new node. The command prints the request that it signs, which contains "
+        "the node's key, name, role and agents."
+    )
     parser.add_argument("identity", type=Path, metavar="IDENTITY", help="the identity file of the member that vouches")
     parser.add_argument("request", type=Path, metavar="REQUEST", help="the request file of the new node")
     parser.add_argument("file", type=Path, metavar="VOUCHER", help="the file to write the voucher to")
@@ -231,6 +235,11 @@ def _vouch(arguments: Namespace) -> int:
 
 
 def _enroll_words(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Enroll an identity in a realm. Over the network, the join key is proven without being transmitted, and the "
+        "enroller limits --valid. joiner.id is not secret. If the enroller's reply is lost, run the command again. It "
+        "uses the same key, which it stores in FILE.key until it succeeds."
+    )
     _file(parser)
     _wanted_words(parser, required=False)
     parser.add_argument(

@@ -6,6 +6,14 @@ to budgets.
 
 The command refuses a damaged file, and servers that already hold the realm's streams. If the restore is interrupted,
 run the command again before you start any node.
+
+A repeated restore deletes only the incomplete streams that it created. If a node has opened one of them, start again
+with empty servers. With identities, sites cannot copy events until the restore has ended or you have run 'agentbus
+realm push'. One-time tokens that the backup records as used stay used.
+
+A restored hub copies its sites' events again from the end of the backup, so a singleton can count an event twice if it
+arrived during the backup. The outbox of a hub or a site is restored empty, so a disconnected place misses the events
+that it had not yet copied.
 """
 
 from __future__ import annotations

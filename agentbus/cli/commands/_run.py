@@ -15,6 +15,12 @@ process again if it crashes, hangs, or must restart because of a faulty agent.
 
 In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
 enrolls the node for its agents, and stores the node's identity under $AGENTBUS_HOME for the next start.
+
+A worker that fails during its first start ends the command with its exit status, and a worker that stops without an
+error is not restarted. Other workers are restarted after 0.5 s. This delay doubles up to 30 s, and is reset after a
+minute of running. For restarts by self-healing, it doubles up to 60 s, and is reset after ten minutes. After the
+--drain time, a stopping worker is killed within 30 s, within 5 s at a reload, or within 3 s after SIGHUP or the
+parent's death.
 """
 
 from __future__ import annotations

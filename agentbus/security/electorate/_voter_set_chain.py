@@ -33,6 +33,15 @@ class Fork(NamedTuple):
 class Electorate:
     """The enrolled identities in the newest known voter set. Implements `agentbus.peers.Electorate`.
 
+    A node with an identity has its electorate in ``ctx.electorate`` and ``node.electorate``. It receives the first set
+    with its enrolment, and reads later sets from the broker. `Detection`, `Healer` and `Scorekeeper` count votes with
+    this electorate unless you pass them another. A vote counts only if it is signed with the key that the set lists.
+
+    Only the role ``agent`` votes, because observers and approvers may not publish votes, and operators are people. The
+    enroller decides when a probation is over, so the nodes' clocks play no part, and all nodes with the same set count
+    the same votes. A node without a set counts no votes, because a malicious broker could otherwise give everyone a
+    vote by withholding the sets.
+
     Args:
         realm: The realm's name.
         issuer: The public key (32 bytes) of the signer of the realm's voter sets. You can also pass a function that

@@ -69,6 +69,46 @@ class Enroller(Agent):
     ``agentbus server FILE`` runs an enroller on each machine. In a realm with machine files, all enrollers are active,
     and you may host further enrollers yourself. In other realms, host exactly one enroller.
 
+    A machine file holds signing keys. For a server that you do not trust, copy only ``servers/N``, ``servers/tls`` and
+    ``servers/accounts.conf`` from the realm's folder, and run ``nats-server -c server.conf`` in ``servers/N``. Run the
+    enrollers on trusted machines, each with a copy of the folder ``enroller/``: ``agentbus run --identity
+    enroller/enroller.id enroller=agentbus.security.enroller:Enroller --set folder=enroller``. Add ``--set
+    streams='{"max_bytes": 1073741824}'`` to set the streams' limits. A running enroller renews ``enroller.id``.
+
+    The admission settings are in ``enroller/admission.json``. After an edit, run ``agentbus realm push`` and copy the
+    machine files again, or restart an enroller that you host yourself. If the file is missing, the join key or a join
+    token is required. Over the network, a newcomer cannot get the role ``operator``, ``approver`` or ``enroller``, the
+    agent name ``*``, a sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or with
+    a one-time token, or pass other `terms`.
+
+    The enroller issues a new voter set within about a second after a node has enrolled, a key has been revoked, an
+    enrolment has expired or a probation has ended. It stores the set in the stream ``agentbus_{realm}_epochs``. With
+    machine files, the enrollers share their register in ``agentbus_{realm}_register``, and you can kill any of them at
+    any time. Each numbers its first set with the time in milliseconds, so that nodes still accept new sets after a
+    restore.
+
+    The enroller signs each reply with the key of the role that it grants. The signature covers the node's request, the
+    servers' addresses, their certificate authority and the current signing keys, and a node refuses an older list of
+    keys than it has. The enroller cannot widen a role's permissions, because it lacks the realm's top-level key, which
+    NATS calls the operator key. A compromised enroller can issue identities for the roles whose keys it holds, and can
+    redirect members to other servers. In that case, rotate all these keys with ``--cut``.
+
+    Failures have these effects:
+
+    * While all enrollers are down, no node is admitted, and the last voter set stays in force. Expired members stay in
+      that set, but other nodes refuse their messages.
+    * While most servers are down, the enrollers admit no nodes and issue no voter sets, but still renew each node's
+      current key. An enroller that is cut off receives no new revocations.
+    * If the enroller's clock jumps more than seven days past an enrolment's expiry, the member is deleted from the
+      register. After the clock is corrected, that member can renew, but has no vote until it is admitted again or you
+      restore the register from a backup.
+
+    In a realm without machine files, such as the realm of ``agentbus server --secure``, the register is the file
+    ``enroller/register.json``, and a second enroller takes over issuing the voter sets. If the enroller runs from a
+    copy of its folder, copy the changed files there after each command, except for ``register.json``. Before you revoke
+    a node by name, temporarily replace the original ``register.json`` with the enroller's file. Keep the original,
+    which lists your enrolments by hand.
+
     Args:
         folder: The realm's ``enroller/`` folder. It is read for each request, so a revocation takes effect at once.
         admission: Policies (`security.admission`) that must all admit a newcomer. The default comes from

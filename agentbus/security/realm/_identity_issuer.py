@@ -38,6 +38,39 @@ MAX_JOBS = 16
 class Wanted:
     """The key, node name, role, agents and jobs that an enrolment should have.
 
+    A node's name has at most 64 characters. An enrolment lists at most 64 agents, including the three agents of
+    self-healing, and at most 16 jobs. The role decides what the broker permits:
+
+    | permission | roles |
+    |---|---|
+    | publish events | agent, operator, enroller |
+    | send requests and bids | agent, operator; enroller and joiner only to enroll |
+    | receive events, and send the queries of ``agentbus why`` | agent, observer, operator |
+    | receive requests to any agent or to all agents | agent, operator; enroller only enrolment requests |
+    | receive messages to a named agent | agent and enroller for their own agents; operator for all agents |
+    | receive replies | every role, for its own requests |
+    | send replies to any node's inbox | agent, observer, operator, enroller |
+    | store durable events and dead letters, consume durable events, and read buckets | agent, operator |
+    | read dead letters and the history | operator |
+    | write keys in a bucket | agent, as `Layout.buckets` allows |
+    | use the streams and leases of a sharded job | agent, if enrolled for the job; operator may only read |
+    | write to an escrow ledger | agent, if enrolled for an agent with the ledger's name |
+    | record which durable events it has received | agent, under its own node's name |
+    | read new voter sets | agent, operator, enroller |
+    | store voter sets | enroller |
+    | read the register of members, and create and change streams | operator, enroller |
+    | list, back up, purge and delete streams | operator |
+
+    An ``approver`` may only list and answer the calls that wait for approval. Observers and approvers have only the
+    voter set that came with their last enrolment. The broker's permissions have these limits:
+
+    * A role that can read a stream can read all messages in it. It can also make its consumer deliver them to any
+      subject, although the messages still carry the subject under which they were stored.
+    * Any enrolled node can publish to another node's inbox. The receiver drops replies that the called agent has not
+      signed, but checking them costs CPU time.
+    * The broker knows who is connected. If realms share a NATS account, service discovery (``$SRV``) reveals the names
+      and message types of the agents of all these realms, so give each realm its own account.
+
     Attributes:
         key: The node's public key, 32 bytes.
         node: The node's name.

@@ -14,6 +14,11 @@ Invariants:
   request with the reply subject ``$JS.API.STREAM.PURGE.X``, and so purge a stream.
 * Only `operator` and `enroller` may create, change, purge or delete a stream, because a stream's settings can copy
   another stream's messages to subjects that more nodes may read.
+* The broker refuses other ways to read a stream, such as direct gets, mirrors, sources and alternative consumer names.
+  Only `operator` may take snapshots.
+* Streams are in a separate NATS account without users, because JetStream replies to any reply subject without checking
+  permissions. In a shared account, an agent could have a reply overwrite another agent's entry in a bucket.
+* Data that only one node may write has that node's name in its subject, because the broker cannot check payloads.
 * A node writes its claims on durable events, the content of large events, and its history under its own name. Only
   `operator` reads the history.
 * Only `operator` and `enroller` read the register of members, and only `enroller` writes the records of nodes.
@@ -77,6 +82,13 @@ class Permissions:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
     """A realm's name and contents: its buckets, sharding jobs and escrow ledgers.
+
+    Enroll a node for a job if it works on the job, submits its inputs or reads its results. The nodes of one job are
+    only partly protected from each other, because each can write the job's leases and logs. Their confirmations of
+    results cannot be forged, because a node can publish them only in the name of its own agents.
+
+    If an escrow ledger and the agent that runs it have different names, enroll the node for both, as in ``--agent
+    ledger-1 --agent escrow``. The name ``*`` does not grant access to a ledger.
 
     Attributes:
         realm: The realm's name.

@@ -71,6 +71,21 @@ class ScoreConfig:
     invalid + flood) + forged + siblings``. In this formula, ``weight`` is the topic's weight from `topics`, and each
     counter's name stands for the amount that the counter adds (see `Parameter`). An unknown key has a score of 0.
 
+    By default, a counter with the value c adds the following amount to the score:
+
+    | counter | amount |
+    |---|---|
+    | `kept` | c, at most 20 |
+    | `broken` | -2 (c - 1)², if c is above 1 |
+    | `invalid` | -10 c² |
+    | `flood` | -0.04 (c - 10)², if c is above 10 |
+    | `forged` | -c, but not below -5 |
+
+    `invalid` counts signed frames that are malformed or claim another agent's name. It also rises when a quorum finds
+    that the sender has lied or made false accusations. A sender at twice its rate limit is graylisted after 80 s.
+    Filling a mailbox without exceeding a rate limit does not lower a score. `siblings` is off because an honest person
+    who runs a hundred nodes sponsors a hundred identities, just as an attacker does.
+
     Attributes:
         kept: The counter of jobs that the sender won and completed (P2).
         broken: The counter of jobs that the sender accepted but did not complete, or answered wrongly (P3b). The count

@@ -36,6 +36,16 @@ class Scorekeeper(Agent):
     This agent implements `Watcher`, so its node reports the conduct of senders to it. It also implements
     `peers.Electorate`, and `votes` returns False for a key whose score is below `ScoreConfig.gossip`.
 
+    Pass the agent as ``Detection(electorate=keeper)`` to ignore such votes. Scores belong to signing keys, so they need
+    identities. They do not cover approvals, so a node that ignores a person's decision keeps its score. Nodes do not
+    share their scores, because false reports could then be used as an attack.
+
+    The node drops a graylisted sender's frames without verifying them, except for one sample every 50 ms, which shows
+    whether the flood continues. About a minute after the flood has stopped, the sender is accepted again. The node's
+    agents receive a `Fault` of the kind `MISBEHAVING` when a key is graylisted, and another with ``recovered`` when it
+    is accepted again. Self-healing has no default rule for this fault, but you can write one with
+    ``@on_fault(MISBEHAVING)``.
+
     Args:
         config: The settings.
         electorate: The voter set, in which the agent looks up each node's key and each key's sponsor. The default is
@@ -74,6 +84,9 @@ class Scorekeeper(Agent):
 
         If `sender` is an agent name instead of a key, only the deeds ``"kept"`` and ``"broken"`` are counted, because
         the sender's name in an unsigned message can be forged.
+
+        For an agent name, the node is looked up in ``ctx.peers``, and its key in the voter set. If either lookup fails,
+        the report is ignored.
 
         Args:
             topic: The topic under which the conduct is counted. See `ScoreConfig.topics`.

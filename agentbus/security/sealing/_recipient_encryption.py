@@ -33,6 +33,9 @@ _PERSON = b"agentbus seal v1"
 def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> Sealed:
     """Encrypts a message for one recipient.
 
+    The cipher is XChaCha20-Poly1305. It also authenticates the sender, the recipient (or the group and its epoch), the
+    type name and the context as associated data. NaCl's ``box`` is not used, because it has no associated data.
+
     Args:
         to: The recipient's Ed25519 public key, 32 bytes.
         sender: The sender's key pair. The recipient can verify that the message comes from this key.

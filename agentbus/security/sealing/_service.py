@@ -41,6 +41,13 @@ RESUME = Supervision(on_failure="resume")
 class GroupKeeper(Agent):
     """Manages a group's key, and rotates it whenever a member joins or leaves.
 
+    The keeper signs the list of members together with each key. Members therefore refuse a sender that is not listed
+    even if it has the key, and a removed member knows that it was removed. While the keeper is down, the group
+    continues with its current key, and no member can join or leave.
+
+    The keeper creates a new key when it starts, and numbers it with the current time. If you set its clock back and
+    restart it, members refuse the new keys as outdated.
+
     Args:
         group: The group's name.
         pair: The keeper's key pair. Members accept a group key only if it was signed with this key pair.
@@ -136,6 +143,29 @@ class GroupMember(Agent):
     """Receives a group's key from the keeper, and uses the key to encrypt and decrypt messages.
 
     This agent has the group's current key only while the public key of `pair` is in the keeper's list of members.
+
+    Group messages are also signed, because the group's key alone would prove only that some member wrote them.
+
+    The agent requests a missing key in the background: at its start, when a message with a newer key arrives, and when
+    the keeper announces a newer epoch. Until the key arrives, `unseal` raises `Unauthorized`. A durable event that
+    fails with this error is delivered again, but the sender has to repeat a live message. A starting member accepts
+    only the reply to its own request, because a replayed message could give it an old key that former members still
+    have.
+
+    ``content.put(..., group=)`` needs this agent on the node that adds the content. Each call uses a new random key,
+    which is encrypted separately for each of at most about 5,900 members. Encrypted content has these properties:
+
+    * Members read it with ``open``, ``save`` or ``agentbus content get --identity FILE``. They need only their
+      identity, and neither this agent nor the keeper. After ``agentbus identity rotate``, keep the old file to read
+      older content.
+    * A former member can still read the content until you remove it from every store. For a later member, add it again.
+    * Each piece of 1 MiB is encrypted with ChaCha20-Poly1305, together with its number and a flag for the last piece.
+      Reading raises `ContentInvalid` if a piece was changed, moved, repeated or removed.
+    * File sizes, the names and links in a folder, the group's name, and the public keys of the members and of the
+      adding node stay visible. To hide file names, add an archive.
+    * The address is a hash of the encrypted bytes, so adding the same file twice gives two addresses.
+    * Anyone who knows the members' public keys can encrypt content for them. To prove that content comes from you, send
+      its address in a signed message.
 
     Args:
         group: The group's name.

@@ -14,6 +14,10 @@ contract.
 'tail' prints the newest records. With --follow, it also prints new records as soon as a checkpoint covers them.
 
 Altered records are reported, but their content is not shown. The exit status is 1 if a check fails.
+
+With --json, each record is an object with its sender, recipient, message, cause, and the first message of its chain. A
+log contains only its own node's part of a chain, so query the other logs with the same id. Fields of a type that you
+have not loaded are shown by their protobuf numbers.
 """
 
 from __future__ import annotations

@@ -10,6 +10,10 @@ that reply are up to date, the command suggests that you enable batch signatures
 one signature.
 
 The exit status is 1 if a problem is found. The suggestion does not count as a problem.
+
+It also reports servers without client pings, wrong clocks, missing enrollers, outdated machine files, and servers that
+need a restart to apply a new certificate or new limits. A node without agents does not answer, and is not checked.
+Without the folder, only the settings of the streams for durable events and dead letters are checked.
 """
 
 from __future__ import annotations

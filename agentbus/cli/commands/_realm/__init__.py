@@ -178,6 +178,18 @@ def _show(arguments: Namespace) -> int:
 
 
 def _push_words(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Send the realm's current settings to the servers. After an upgrade, this updates the roles' permissions and "
+        "other settings, and raises a cluster's storage limit to the combined storage of its servers. Every command "
+        "that changes the realm also pushes. It first reads the servers' revocations, so that an old copy of the "
+        "folder cannot undo one, and refuses to run if another copy has rotated a signing key. It also stores the "
+        "realm's settings, enrolments by hand and one-time tokens in the enrollers' register, and rewrites the machine "
+        "files. Copy these files only if a command asks you to, or after you have edited a server.conf or "
+        "enroller/admission.json and pushed. A running server applies a changed file within a second, and ignores an "
+        "older file. A server with an empty disk and an old file accepts revoked keys and replaced tokens until it "
+        "reaches a server that knows the change. If all disks were lost, this lasts until you restore a backup or "
+        "push."
+    )
     _folder(parser)
     parser.add_argument(
         "--machines",
@@ -226,6 +238,12 @@ def _push(arguments: Namespace) -> int:
 
 
 def _renew_words(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Renew the servers' TLS certificate, enroller.id and joiner.id. After --host, copy the machine files and each "
+        "site's server.conf again. A machine with a new host name gets a new key, and the other servers refuse its old "
+        "key. For servers without machine files, copy servers/tls to their machines, and run 'nats-server --signal "
+        "reload'."
+    )
     _folder(parser)
     parser.add_argument(
         "--no-push",
@@ -275,6 +293,14 @@ def _renew(arguments: Namespace) -> int:
 
 
 def _rotate_words(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Replace the signing key of a role. Until you have copied the machine files again, the machines sign with the "
+        "previous key. After --cut or a second rotation, they cannot issue identities for that role until then. "
+        "Without --cut, stored durable events of the old key's identities are accepted for 31 days, so a key that "
+        "leaks during that time can forge backdated events. After rotating the role joiner or enroller, distribute the "
+        "new joiner.id and new join tokens. The old ones work until the next rotation of that role, or stop at once "
+        "with --cut. After rotating the role enroller with --cut, enroll every member again."
+    )
     _folder(parser)
     parser.add_argument("role", help="the role: agent, observer, operator, enroller, joiner or approver")
     parser.add_argument(

@@ -25,6 +25,12 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 
 
 def configure(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Add or remove buckets, jobs and escrow ledgers, or add servers. --room can only enlarge. A node applies "
+        "--batch-signatures at its next renewal, which is due every 40 minutes by default, or at once after 'agentbus "
+        "identity rotate'. --cluster keeps the sequence numbers of messages and the positions of subscribers, and "
+        "leaves the old data in servers/1/jetstream.before."
+    )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     add_contents(parser.add_argument)
     for word, what in (("bucket", "a bucket"), ("job", "a sharded job"), ("escrow", "an escrow ledger")):

@@ -20,6 +20,21 @@ if TYPE_CHECKING:
 
 
 def configure(parser: ArgumentParser) -> None:
+    parser.description = (
+        "Print a token with which any number of nodes can join, or replace all such tokens. 'agentbus run' reads the "
+        "token from AGENTBUS_JOIN, unless --identity is given, and removes the variable before it imports your code. "
+        "It waits up to a minute for an enroller. If none answers or the token was replaced, the node uses its stored "
+        "identity, provided that this identity covers its agents and expired less than seven days ago. A second "
+        "process on the same machine gets the name NAME-2. If the name belongs to another key, the node adds a suffix "
+        "and logs a warning; the name becomes free when that key's identity expires. No token admits another key under "
+        "the name of a revoked node. Stored data belongs to agents and not to nodes, but an agent with "
+        "named_after_node needs a persistent AGENTBUS_HOME to keep its name. A limited token admits such an agent only "
+        "if it lists the node's name, although a node can always send under its own name. A node that has been "
+        "disconnected for about 40 s leaves the voter set until it reconnects, except at a site. A token replaces only "
+        "the join key, so vouchers and quotas still apply. It is valid for ten years, or until you rotate the role "
+        "joiner or enroller twice, or once with --cut. If --replace cannot reach the servers, the exit status is 1, "
+        "and the old tokens work until you run 'agentbus realm push'."
+    )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     parser.add_argument(
         "--agent",
