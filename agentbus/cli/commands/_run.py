@@ -18,9 +18,9 @@ enrolls the node for its agents, and stores the node's identity under $AGENTBUS_
 
 A worker that fails during its first start ends the command with its exit status, and a worker that stops without an
 error is not restarted. Other workers are restarted after 0.5 s. This delay doubles up to 30 s, and is reset after a
-minute of running. For restarts by self-healing, it doubles up to 60 s, and is reset after ten minutes. After the
---drain time, a stopping worker is killed within 30 s, within 5 s at a reload, or within 3 s after SIGHUP or the
-parent's death.
+minute of running. For restarts by self-healing, it doubles up to 60 s, and is reset after ten minutes. A stopping
+worker is killed 30 s after the end of the --drain time. This period is 5 s at a reload, and 3 s after SIGHUP or the
+death of the parent.
 """
 
 from __future__ import annotations
