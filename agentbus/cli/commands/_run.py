@@ -10,17 +10,17 @@ With --workers N, the command starts N worker processes, each with its own copy 
 and the events of queue groups are divided among these workers. Each worker runs its own timers, receives its own copy
 of all other events, and has its own state in memory.
 
-With --heal, the node also hosts the self-healing services, and runs in a child process. The command starts that
-process again if it crashes, hangs, or must restart because of a faulty agent.
-
-In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
-enrolls the node for its agents, and stores the node's identity under $AGENTBUS_HOME for the next start.
-
 A worker that fails during its first start ends the command with its exit status, and a worker that stops without an
 error is not restarted. Other workers are restarted after 0.5 s. This delay doubles up to 30 s, and is reset after a
 minute of running. For restarts by self-healing, it doubles up to 60 s, and is reset after ten minutes. A stopping
 worker is killed 30 s after the end of the --drain time. This period is 5 s at a reload, and 3 s after SIGHUP or the
 death of the parent.
+
+With --heal, the node also hosts the self-healing services, and runs in a child process. The command starts that
+process again if it crashes, hangs, or must restart because of a faulty agent.
+
+In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
+enrolls the node for its agents, and stores the node's identity under $AGENTBUS_HOME for the next start.
 """
 
 from __future__ import annotations
