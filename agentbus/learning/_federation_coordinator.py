@@ -86,26 +86,62 @@ class Federation:
     return. A learner's *change* is its update minus the weights that it received. After each round, the coordinator
     saves the state of the training under `name`. This state is the *saved run*.
 
+    A round starts with the learners that are online, and ends when each of them has an outcome (see `Done`). It
+    survives these failures:
+
+    * If `fit` fails and too few updates remain, the round is repeated, preferably with learners that have not failed.
+    * If a learner stops replying, the round waits until its deadline. Later rounds skip that learner until it replies.
+    * If a learner is restarted or a message is lost, the request is sent again.
+    * If the broker is restarted, the round waits for it. The next round waits up to 5 s for learners to reconnect.
+    * A new learner takes part from the next round on, even with `masks`.
+
+    A restarted program continues an unfinished run, and starts a new run if the saved run has finished. A standby
+    yields only the rounds that it runs itself, and ends with the same `weights`. Both raise `ConfigurationError` if
+    they differ from the saved run in the plan, `rule`, `server`, `sample` or `privacy`, or in the shapes, types, names
+    or kinds of the arrays, or if they ask for fewer rounds than are complete. Your own rule or optimizer is compared by
+    its class name. If only the values of `start` differ, the run continues with its saved weights and a warning. You
+    may raise the number of rounds, and change `enough`, `grace_s`, `deadline_s` and `compress`. In a realm with
+    identities, the node must be enrolled for an agent that has the federation's name.
+
+    Weights above 1 MB are saved in the coordinator's content store, and a standby fetches copies. A coordinator that
+    has lost its store asks the learners, and continues with the weights that most of them have, but without the state
+    of the server optimizer. If no learner has the weights, the run starts again. A warning is logged in both cases. In
+    a simulation, the weights and the state of the server optimizer are limited to 1 MB.
+
+    A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) is reported to the
+    agents of the coordinator's node, in a `Fault` of the kind `left-out`. A `Detection` agent there accuses the
+    learner.
+
     Args:
         node: the node that sends the requests to the learners.
         start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. The arrays' types and
-            shapes never change.
+            shapes never change. They may hold booleans, integers, floats up to `float64`, or complex numbers. Convert
+            other types, such as the `bfloat16` of ml_dtypes.
         name: the name of the training, which must equal the `federation` attribute of the learners.
         enough: how many updates a round needs. At least this many learners are drawn, and a round with fewer usable
             updates is repeated. With `noise`, it only sets how many learners must be online for a round to start. With
-            None, a round waits for all learners that are online.
+            None, a round waits for all learners that are online. An intact update is usable even if the rule excludes
+            it. With `noise`, a round neither ends early nor draws again, because one learner could then change which
+            others are counted, which would invalidate epsilon.
         sample: the fraction of the learners that take part in a round. A new random sample is drawn for each round.
         grace_s: how many seconds a round still waits for the remaining learners after `enough` learners have answered.
-        deadline_s: the longest time that a round may take, in seconds.
+        deadline_s: the time limit for a round's training, in seconds. The evaluation gets the same time again, and so
+            does each step of `masks`.
         rule: the aggregation rule that combines the learners' updates: `mean` (the default), `median`, `trimmed_mean`,
-            `multi_krum` or `clipped`.
+            `multi_krum` or `clipped`. In a realm with identities, the updates of learners that share an identity are
+            first averaged into one, so that more learners give an attacker no more votes. With `privacy`, updates are
+            not merged.
         server: a server optimizer that is applied to the combined change: `momentum` or `adam`.
-        compress: the method that compresses the learners' updates: `top_k` or `eight_bit`.
+        compress: the method that compresses the learners' updates: `top_k` or `eight_bit`. Whatever compression loses
+            is added to the same learner's next update.
         privacy: how the learners' updates are protected. `masks` and `homomorphic` hide each individual update from the
             coordinator. `noise` adds differential privacy. To combine both kinds of protection, pass a list such as
-            ``[masks(threshold=3), noise(sigma=4)]``.
+            ``[masks(threshold=3), noise(sigma=4)]``. `masks` and `homomorphic` need the rule `mean` and no `compress`,
+            and `noise` cannot be combined with a `rule`. No option hides metrics, evaluations, the sample counts in
+            evaluations, who takes part, or that `fit` has changed a frozen array. Every learner receives the models.
         restart: whether the first call of `rounds` abandons the run that is saved under `name`, instead of continuing
-            that run.
+            that run. The epsilon of the old run is reported. Remove the argument afterwards, or the program will also
+            discard its own interrupted runs.
 
     Raises:
         ConfigurationError: an argument is invalid, or conflicts with another argument.
@@ -170,6 +206,9 @@ class Federation:
 
         If you change an array between two rounds, or replace it with an array of the same shape, all learners train
         from the changed weights.
+
+        Read this attribute again after each round, because each round creates new arrays. Your change is saved when the
+        next round ends.
         """
         return self._changes.hand_out(self._training.model)
 
@@ -180,6 +219,9 @@ class Federation:
         It includes the models from all calls of the method `rounds`, and from rounds that were repeated after a crash.
         The saved record of these models is loaded when the method `rounds` starts. The result is infinite for a run
         that was saved by agentbus 0.1.
+
+        Until the saved record is loaded, the result covers only new rounds. A new run starts a new record, so add the
+        epsilons yourself if you train on the same data again.
 
         Args:
             rounds: the total number of rounds, over all calls of the method `rounds`. Rounds that have not run yet are
@@ -214,6 +256,12 @@ class Federation:
 
         If you call `rounds` again, training continues from the current weights and the current state of the server
         optimizer. The new call may pass different settings to the learners in `plan`.
+
+        Each call numbers its rounds from 1, except that a call with the same plan resumes a call that you left with
+        `break`. After a `break` in round 3, `rounds(10)` runs rounds 4 to 10. A program that was interrupted during a
+        call must repeat its calls with the same plans, of which the last 1,000 are checked. The finished calls yield
+        nothing, and only load the latest weights. A program that was interrupted between two calls trains again from
+        the start.
 
         Args:
             count: how many rounds.

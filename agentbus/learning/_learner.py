@@ -22,12 +22,23 @@ class Learner(Agent):
     Override `fit`, and optionally `evaluate`, with ordinary (not ``async``) methods. These methods run in a thread, one
     at a time. A learner without a name of its own takes the name of its node.
 
+    A `fit` that still runs when its round ends is not interrupted, but its result is dropped, so a long `fit` should
+    check `plan.stopped`. For FedProx, which keeps a learner close to the shared model, pass `mu` to
+    `Federation.rounds`, and add ``plan["mu"] * (current - received)`` to the gradient. Here, `received` is the weights
+    that `fit` was called with.
+
+    In each round, a learner sends its update and receives the new weights. It receives the initial weights only if its
+    own model differs. An array of zeros, such as half of a new LoRA adapter, is not sent. A learner holds several
+    copies of the whole model in main memory, frozen arrays included, and `fit` receives a new copy in each round.
+
     Attributes:
         federation: the name of the training that this learner belongs to. Trainings with different names can run in one
             realm without affecting each other.
         requires: the minimum privacy protection that this learner accepts, such as ``masks(threshold=3)``. This
             attribute takes the same values as ``Federation(privacy=...)``. The learner neither trains nor evaluates in
-            a round that offers less protection.
+            a round that offers less protection. The round must use the same scheme, with at least the same `threshold`
+            and `sigma`. The learner verifies the scheme and the threshold, but cannot check that the coordinator adds
+            the noise that it announces.
         takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
     """
 
@@ -57,6 +68,9 @@ class Learner(Agent):
         The key ``samples`` is not a metric. It gives the number of examples. When the learners' metrics are averaged,
         this learner counts in proportion to that number. If you omit the key, the `samples` value from the learner's
         last `fit` is used.
+
+        If the learner has not trained yet, the mean sample count of the others is used. Every learner evaluates after
+        each round, even if it was not drawn for that round.
         """
         raise NotImplementedError(f"{type(self).__name__} does not evaluate: write def evaluate(self, weights, plan)")
 

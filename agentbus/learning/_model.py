@@ -129,11 +129,15 @@ class Done:
         number: the number of the round, from 1.
         counted: the names of the learners whose updates are included in the new weights.
         left_out: the learners whose updates are not included. Each key is a learner's name, and its value is the
-            reason, which is ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``.
+            reason, which is ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``. A learner is
+            refused if `fit` raised an error or returned no `Update`, if the rule rejected the update, or if the learner
+            requires more privacy. It is late if it did not reply in time or is still training for an earlier round. It
+            has died if the coordinator cannot reach it.
         metrics: the mean of each training metric over the learners. Each learner counts in proportion to its number of
             examples (`Update.samples`), unless secure aggregation hides those numbers.
         evaluation: the mean of each metric that `Learner.evaluate` returned for the new weights. Each learner counts in
             proportion to its number of examples. The mapping is empty if no learner has evaluated the new weights.
+            Learners whose evaluation failed are not in the mean, so check `evaluations` before you trust it.
         details: a more detailed reason why each learner was left out, if one is known, keyed by the learner's name.
         evaluations: the outcome and the metrics of each learner that has an `evaluate` method, keyed by the learner's
             name.

@@ -3,6 +3,11 @@
 A program may call `rounds` several times, and each call is one saved run. When the program is started again, its calls
 are compared in order with the calls that the saved run records. A call that was completed yields nothing, the
 interrupted call continues, and any difference is an error.
+
+Between two calls, the saved run counts as finished. A second copy of the program that starts then begins its own
+training instead of becoming a standby. The two programs take turns as the active coordinator, and each ends with its
+own weights and privacy loss. If one dies during a call, the survivor overwrites the dead program's saved run, logs a
+warning, and adds the dead program's privacy loss to its own account.
 """
 
 from __future__ import annotations

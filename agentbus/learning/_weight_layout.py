@@ -49,6 +49,24 @@ class NamedWeights(list[Array]):
     A slice of this list is treated as a plain list, without names or kinds. The same happens if you change the length
     of the list or the shapes of its arrays.
 
+    The kind determines how a round treats an array:
+
+    * Trained arrays are combined by the rule. Server optimizers, compression, clipping norms and noise apply only to
+      them.
+    * Statistics and counters are averaged by `mean`. The other built-in rules take the median of the accepted updates.
+      Counters are rounded. Your own rule receives one vector with all arrays that are not frozen, and each statistic
+      and counter in its result is then limited to the range of the accepted updates.
+    * Frozen arrays are not sent in each round. The coordinator compares their hash with each learner's hash once. A
+      learner whose copy differs downloads the coordinator's copy, with a warning. If `fit` changes a frozen array, that
+      array counts as trained from then on.
+
+    Arrays are matched by name, so their order may differ. The prefixes of `torch.compile` and `DataParallel` are
+    ignored. Two models with different sets of names are matched by position, and are refused if a common name has
+    different positions. If the initial weights are a `NamedWeights`, so are `Federation.weights` and the argument of
+    `fit` and `evaluate`. If they are a plain list, such as the result of a list comprehension, the names and kinds of
+    the learners' models are used. If the learners have none either, floating-point arrays count as trained, and integer
+    and boolean arrays as counters. `momentum` can then make a running variance negative.
+
     Args:
         named: a mapping from each array's name to the array.
         statistics: the names of arrays that are measured instead of trained, such as a running variance.

@@ -1,7 +1,4 @@
-"""The guide's LoRA recipe trains a real Hugging Face model, and only the trained arrays travel."""
-
-import re
-from pathlib import Path
+"""The LoRA example trains a real Hugging Face model, and only the trained arrays travel."""
 
 import pytest
 import torch
@@ -12,8 +9,8 @@ from agentbus import Node
 from agentbus.learning.adapters import get_weights
 from bench.broker import nats_server
 from bench.traffic_meter import metered
+from examples import lora
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "learning.md"
 ROUNDS = 5
 TRAINED = 37_634
 WORDS = {
@@ -28,28 +25,20 @@ def reviews(name):
     return [f"The film was {word}." for word in bad + good], [0] * len(bad) + [1] * len(good)
 
 
-@pytest.fixture(scope="module")
-def recipe():
-    _, block = re.findall(r"^```py\n(.*?)^```$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
-    names = {}
-    exec(compile(block, str(GUIDE), "exec"), names)
-    return names
-
-
-def test_only_the_adapter_and_the_classifier_are_trained(recipe):
-    weights = get_weights(recipe["load_model"]())
+def test_only_the_adapter_and_the_classifier_are_trained():
+    weights = get_weights(lora.load_model())
     assert sum(each.size for each, kind in zip(weights, weights.kinds, strict=True) if kind != "frozen") == TRAINED
     assert sum(each.size for each in weights) == pytest.approx(22.75e6, rel=1e-3)
 
 
-async def test_the_recipe_learns_and_moves_at_most_three_times_the_trained_bytes(recipe, tmp_path):
-    learners = {name: recipe["make_learner"](*reviews(name)) for name in "ab"}
+async def test_the_recipe_learns_and_moves_at_most_three_times_the_trained_bytes(tmp_path):
+    learners = {name: lora.make_learner(*reviews(name)) for name in "ab"}
     async with nats_server() as url, metered(url) as meter, Node(meter.url, agents=learners), Node(url) as node:
-        await recipe["coordinate"](node, len(learners), tmp_path / "adapter")
+        await lora.coordinate(node, len(learners), tmp_path / "adapter")
     assert 1.5 < meter.total / (ROUNDS * len(learners) * 4 * TRAINED) <= 3
-    base = AutoModelForSequenceClassification.from_pretrained(recipe["NAME"], num_labels=2)
+    base = AutoModelForSequenceClassification.from_pretrained(lora.NAME, num_labels=2)
     model = PeftModel.from_pretrained(base, tmp_path / "adapter").eval()
     texts, labels = reviews("unseen")
     with torch.no_grad():
-        logits = model(**AutoTokenizer.from_pretrained(recipe["NAME"])(texts, padding=True, return_tensors="pt")).logits
+        logits = model(**AutoTokenizer.from_pretrained(lora.NAME)(texts, padding=True, return_tensors="pt")).logits
     assert logits.argmax(1).tolist() == labels

@@ -119,7 +119,7 @@ def test_learner_needs_no_metrics():
 
 
 def test_the_code_of_the_guide_runs():
-    block, _ = re.findall(r"^```py\n(.*?)^```$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
+    [block] = re.findall(r"^```py\n(.*?)^```$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
     names = {}
     exec(compile(block, str(GUIDE), "exec"), names)
     update = names["learner"].fit(names["start"], Plan({"epochs": 300}))

@@ -24,6 +24,15 @@ class TorchLearner(Learner):
     requires a gradient, and ``"frozen"`` otherwise. A floating-point buffer is a ``"statistic"``, and an integer buffer
     is a ``"counter"``.
 
+    The module keeps its device and its data types. Types that numpy lacks, such as `bfloat16`, are sent as `float32`. A
+    boolean buffer is a counter too. For FedProx, add ``plan["mu"] / 2`` times the squared distance from the round's
+    initial parameters to the loss.
+
+    Every buffer in the `state_dict` is sent, and must be finite. Register a buffer with ``persistent=False`` if it is
+    large and constant, or if it holds ``-inf``, as an attention mask may. A tied tensor is sent once for each of its
+    names, and counts that often towards a clipping norm. Every entry must convert to numpy, so a quantized module needs
+    your own `Learner` that selects the trained tensors.
+
     Args:
         model: the module, on the device where it is trained. Each learner needs its own module.
         train: a function that is called as ``train(model, plan)``, and trains the module in place. It may return

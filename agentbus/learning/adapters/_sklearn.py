@@ -39,6 +39,10 @@ class SklearnLearner(Learner):
     Raises `ConfigurationError` if the model's weights can't be averaged, or if `y` contains a label that is not in
     `classes`.
 
+    A `LogisticRegression` is trained with L-BFGS whatever its `solver`. Each learner applies the model's `C`, penalty,
+    `class_weight` and `fit_intercept` to its own data. The proximal term keeps a learner from forgetting the classes
+    that it lacks. Scale the features in the same way at all learners.
+
     Args:
         model: a LogisticRegression, SGDClassifier, SGDRegressor, Perceptron, MLPClassifier or MLPRegressor. Only the
             model's hyperparameters are used.

@@ -33,6 +33,19 @@ class Gossip(Agent):
     falls behind the others continues from a peer's newest model. After the last round the agent still serves its model
     to peers, until its node stops.
 
+    Training starts when `enough` peers have joined, and no further peer has joined for one second. A round continues
+    without peers that have left. Peers compare their models and plans on first contact, and log a warning for a
+    difference:
+
+    * Peers with different shapes, a different order of array names, or a different number of rounds do not learn
+      together.
+    * Different initial weights are accepted. Different plans are accepted until training has started. Plans are
+      compared as JSON, in which a function is represented by its name, and any other object by its class.
+    * If frozen arrays differ, the version of the peers that already train is chosen, or else the version of the
+      majority. The other peers fetch it once. An array that is frozen at only some peers counts as trained.
+
+    A peer that is excluded does not count towards `enough`.
+
     Args:
         learner: the learner whose `fit` trains the model.
         start: the initial weights: a list of numpy arrays, the same on each machine. Frozen arrays, which training does

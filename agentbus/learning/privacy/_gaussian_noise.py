@@ -36,15 +36,31 @@ def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, lea
 
     McMahan et al. 2018, "Learning Differentially Private Recurrent Language Models" (DP-FedAvg).
 
+    The noise has the standard deviation ``sigma * clip``. The coordinator sees each update. With secure aggregation,
+    each learner clips its own change, and the coordinator sees only the sum, but before the noise is added. The broker
+    sees the same messages as the coordinator. The extra `privacy` is needed only to compute epsilon. Epsilon applies to
+    one learner, and not to a party that runs several.
+
+    Statistics and counters, such as those of BatchNorm, stay with each learner, as in FedBN. `Federation.weights` keeps
+    their initial values, and the initial values of frozen arrays. Before you use the model elsewhere, recompute its
+    statistics on data that you may use, for example with `torch.optim.swa_utils.update_bn`. `GroupNorm` and `LayerNorm`
+    have no statistics.
+
+    A `sample` below 1 normally lowers epsilon, but not against someone who knows which learners were drawn. With
+    `masks` or `homomorphic`, it raises epsilon, to that of ``sample=1`` with half of `sigma`. These schemes draw a
+    fixed number of learners, so one learner displaces another, and can change the sum by ``2 * clip``.
+
     Args:
         sigma: the noise's standard deviation in each weight, as a multiple of `clip`; a value of 0 adds no noise and
             gives no privacy.
         clip: the greatest Euclidean length of a learner's change, in units of the weights; above 0.
         seed: makes the noise repeatable, for tests; anyone who knows the seed can subtract the noise. Without a seed,
             the noise comes from the operating system's cryptographically secure generator.
-        learners: the number of learners to assume when averaging. The sum of the changes is divided by
-            ``learners * sample``, where `sample` is the argument of `Federation`. The divisor does not depend on how
-            many learners actually answer. The default is the number of learners in the first round.
+        learners: the number of learners to assume when averaging. The sum of the changes is divided by ``learners *
+            sample``, where `sample` is the argument of `Federation`. The divisor does not depend on how many learners
+            actually answer. The default is the number of learners in the first round. It is saved with the run, so that
+            the size of the noise never reveals that a learner has joined or left. Set it if the number is a secret, or
+            if most learners join later.
 
     Raises:
         ConfigurationError: an argument is out of its range.
