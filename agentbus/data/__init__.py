@@ -6,6 +6,8 @@
 * `overlap` finds the entries that you share with a `ListOwner`, by private set intersection (extra ``security``).
 * A `GenomeOwner` answers whether its cohort carries an allele, and `Beacon` serves GA4GH Beacon v2 (extra ``web``).
 * `run_at` runs a WebAssembly program on an owner's table, after a person's approval (extras ``wasm`` and ``security``).
+
+Only the owner needs the extras for statistics and programs. Set intersection needs its extra on both sides.
 """
 
 from __future__ import annotations

@@ -34,7 +34,8 @@ class Statistic:
         values: The results, with noise added. For a histogram, the dictionary maps each bin's label to the bin's count.
             For other questions, it has one value, under the key ``count``, ``sum`` or ``mean``. Noise can make a count
             negative.
-        margin: Each true value is within this distance of its noisy value, with a probability of 95 %.
+        margin: Each true value is within this distance of its noisy value, with a probability of 95 %. For a mean, the
+            margin is an estimate.
         owners: The owners whose answers are included.
         failures: The error of each owner that is not included, keyed by the owner's name.
         read_at: When each owner read the table behind its answer. A repeated question gets a stored answer, which may
@@ -66,6 +67,12 @@ async def ask(
     """Ask one or more `TableOwner` agents for a statistic with differential privacy.
 
     Repeating a question with the same epsilon returns the stored answers and costs nothing, so a retry is safe.
+
+    Each owner adds its own Laplace noise, which OpenDP draws over the integers, so owners need not trust one another.
+    The combined noise grows with the square root of the number of owners. Before any budget is spent, the owners'
+    bounds, steps and categories are compared, and an error names the owner that differs. The function also listens for
+    at least 0.25 s, to detect two processes with one name, which a broker without storage cannot prevent. If an owner
+    is cut off from the network, questions to it can time out until the broker drops its connection, so ask again.
 
     Args:
         node: The node or context that asks.

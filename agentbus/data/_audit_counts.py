@@ -2,6 +2,9 @@
 
 These requests cost no budget, so a record for each would let an asker fill the owner's disk. The counts are in a file
 of their own, so that they can never change the budget, and so that earlier releases can still read the records.
+
+The file has at most 10,000 separate counts of repeats and 1,000 of refusals. Beyond that, it has one count for each
+known asker, and one for all other askers.
 """
 
 from __future__ import annotations

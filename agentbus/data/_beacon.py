@@ -30,6 +30,29 @@ class Beacon(Agent):
     yes, and no if all of them answer no. In any other case, the client gets an error. Each owner must list this
     agent's name in its `askers`. The name is ``beacon`` by default.
 
+    In a realm with identities, enroll each owner and the beacon with its own name for both ``--node`` and ``--agent``.
+
+    The beacon serves `/g_variants` and the required endpoints `/`, `/info`, `/service-info`, `/configuration`,
+    `/entry_types`, `/map` and `/filtering_terms`. Its granularity is always `boolean`, even if a request asks for
+    `count` or `record`. A query has these parameters, in the URL of a GET or in `query.requestParameters` of a POST:
+
+    * `assemblyId`: `hg19`, `b37` and `hs37d5` mean `GRCh37`, and `hg38` means `GRCh38`. Accessions such as
+      `GCF_000001405.39` and `GCA_000001405.15` are accepted. It is optional if `referenceName` is a versioned
+      accession.
+    * `referenceName`: `chr2` equals `2`, and `chrM` equals `MT`. GRCh37 and GRCh38 also have accessions such as
+      `NC_000017.11` and `CM000679.2`, and PLINK's numbers (`23` and `25` for `X`, `24` for `Y`, `26` for `MT`). An
+      owner also accepts the names in its `##contig` lines, or for another assembly without such lines, the names in its
+      file.
+    * `start`: the position, counted from 0.
+    * `referenceBases` and `alternateBases`: one allele, written as in `REF` and `ALT`. `N` matches any one base, and
+      `least` applies to each matching allele separately.
+
+    The first yes is returned without waiting for the other owners. A no needs only the owners that know the chromosome.
+    The status is 400 if no owner has the assembly or knows the chromosome, if `start` is beyond the end of a human
+    chromosome, or if the request has a range or a filter. It is 404 for an unknown path. It is 503, and the cause is
+    logged, if no owner says yes and one has refused, cannot resolve the chromosome or has timed out. An owner that last
+    reported another assembly does not count.
+
     Args:
         to: The names of the owners.
         host: The address to listen on. Everybody who can reach it may ask.

@@ -29,6 +29,26 @@ class GenomeOwner(Agent):
 
     The agent is named after its node. The constructor reads the files, or their cache if they are unchanged.
 
+    A sample with one or two copies of an allele is one carrier, and a missing genotype (`./.`) is none. Carriers are
+    counted across all files. A line may have several alternate alleles. `FILTER` is ignored, so remove unwanted lines
+    first. Symbolic alleles such as `<DEL>` are ignored, and so are alleles with letters other than `ACGTN`, which a
+    warning counts. A file is refused if it names a sample twice, or if it was written by bgzip and lacks the
+    end-of-file block. Each allele takes about 300 bytes of memory.
+
+    Before alleles are compared, the bases that `REF` and `ALT` share at their start and end are trimmed. Insertions and
+    deletions are not left-aligned, because that needs the reference genome. Normalize the file with `bcftools norm`,
+    and use left-aligned alleles in queries.
+
+    For GRCh37 and GRCh38, the lengths in the `##contig` lines are checked. A file is refused if a chromosome has its
+    length from the other assembly, or if chromosome 1 has its length from NCBI36 or T2T-CHM13. Any other mismatch
+    causes a warning, as does a position beyond the end of a chromosome. Without these lengths, a wrong `assembly` can
+    go unnoticed. `hg19` counts as GRCh37, and its different numbering of the mitochondrial DNA is not converted.
+
+    The owner logs the numbers of samples and alleles and the chromosomes that no file has, and warns of a missing
+    autosome. Callers never see these messages. The answer for a missing chromosome is no. However, if none of a file's
+    chromosome names belongs to the assembly, the file may have the chromosome under another name, and the beacon
+    answers with status 503 unless another owner says yes.
+
     Args:
         file: The path of a VCF file with genotypes, which may be compressed with gzip or bgzip, or a list of such
             paths. Samples that have the same name in several files are one person.
@@ -36,7 +56,8 @@ class GenomeOwner(Agent):
         askers: The names of the agents or nodes that may ask.
         least: The minimum number of samples that must carry an allele for the answer to be yes.
         cache: The folder for the cache, which names the carriers of rare alleles. The default is ``genomes`` in
-            ``$AGENTBUS_HOME``.
+            ``$AGENTBUS_HOME``. A file is read again only if the file, `least` or `assembly` has changed. The cache's
+            files have mode 0600. Protect them like the VCF files, and delete them together with those files.
 
     Raises:
         BadInput: The file cannot be read, or is not a VCF file with genotypes.

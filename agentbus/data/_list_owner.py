@@ -26,6 +26,13 @@ class ListOwner(BudgetOwner):
     The agent is named after its node. The constructor reads the list. If the broker has storage, the agent holds a
     lease on its name, and a second owner of that name does not start.
 
+    The rules for the folder and the lease are the same as for `TableOwner`.
+
+    Entries are compared as text and are never converted, because codes such as `250.0` and `250.00` can differ. A list
+    is refused if all its entries are whole numbers with decimals, or if a spreadsheet has rounded an entry to a form
+    such as `1.23457E+15`. A warning counts the entries with such decimals, thousands separators, control characters,
+    spreadsheet errors or text markers (`'0471` and `="0471"`). In each case, export the column again as text.
+
     Args:
         table: The path of a CSV file.
         column: The column with the entries.

@@ -40,8 +40,9 @@ class Count:
     """The number of rows, which is the number of people unless the terms set `rows_per_person`.
 
     Attributes:
-        where: Conditions that select the rows to count. Each condition compares a column with a value, such as
-            ``"stage >= 2"`` or ``"sex = f"``. A row is counted only if all conditions hold.
+        where: Conditions that select the rows to count. Each condition compares a column with a value, such as ``"stage
+            >= 2"`` or ``"sex = f"``. A row is counted only if all conditions hold. The operators are `=`, `!=`, `<`,
+            `<=`, `>` and `>=`. A column with categories supports only the first two.
     """
 
     kind: ClassVar[str] = "count"
@@ -81,6 +82,8 @@ class Mean:
 @dataclass(frozen=True)
 class Histogram:
     """The number of rows in each category, or in each bin of a numeric column.
+
+    A histogram has at most 10,000 bins. Its epsilon is charged once, and not for each bin.
 
     Attributes:
         column: The name of the column.

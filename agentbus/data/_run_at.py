@@ -19,6 +19,16 @@ async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DE
     limited to 64 KiB. One of the `approvers` in the owner's `Terms` must approve the program before it runs. An
     approver must also approve the result before you receive it.
 
+    The input is comma-separated UTF-8 with one header line. It includes the column `person` and the columns that the
+    terms do not list. Listed columns are named as in the terms, and their numbers have a decimal point, but are not
+    rounded or limited to the bounds.
+
+    A trap or any other error also leaves the owner only after approval. The result stays in ``outputs/`` in the owner's
+    folder until someone deletes it. `agentbus data show` prints it completely, and escapes every byte that is not
+    printable ASCII. `agentbus data log` shows both decisions. An approver's ``--reason`` is public, so it must not
+    quote the output. If the asker or the owner stops or loses its connection, the program must be sent and approved
+    again.
+
     Args:
         node: The node or context that asks.
         program: The program's address in the content store, as returned by ``node.content.put``.

@@ -120,6 +120,11 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     limits how many entries you may test in total (see `most` in `ListOwner`). The entries of every call count against
     this limit, even if the call repeats an earlier call.
 
+    The result is exact if the owner follows the protocol, but a dishonest owner can make it wrong. You also learn the
+    length of the owner's list. Words such as `NULL` in `entries` are sent, with a warning. Lists that exceed the
+    broker's message size travel through the content store. If the owner's reply is lost, the entries still count, and
+    the call may wait until its timeout, so lower `timeout_s` for a short list.
+
     Args:
         node: The node or context that asks.
         entries: The strings to look for in the owner's list. You can pass at most a million.

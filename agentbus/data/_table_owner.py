@@ -49,6 +49,24 @@ class TableOwner(BudgetOwner):
     The agent is named after its node. The constructor reads and checks the table. If the broker has storage, the
     agent holds a lease on its name, and a second owner of that name does not start.
 
+    The table stays in memory, and a changed file is read only at the next start. At its start, the owner logs the
+    summary of `agentbus data check` without the content of any cell. Askers see neither the summary nor errors in the
+    file. Apart from the noisy numbers, replies reveal nothing about the rows, not even their number. A filter that
+    matches one person or nobody is answered as usual, because a refusal would reveal that fact. In a realm without
+    identities, the owner warns that it cannot verify the names of askers.
+
+    Each new answer is recorded in `folder` before it is sent, with the asker, the question, the epsilon, the values and
+    the margin. Changing the terms or the table does not reset the budget. A repeated question gets its stored answer,
+    even from another asker or after the table has changed. It is charged again after a change to `edition`, `person`,
+    `decimal`, `rows_per_person`, `columns` or a setting for reading the file. The owner does not start if the records
+    are damaged. If they are moved or changed while it runs, it answers no new question until it is restarted.
+
+    To move an owner, stop it, copy its folder, and start it on the new machine. The lease does not compare folders, so
+    an older copy has an older budget. After a crash, the owner waits 12 s for its old lease to end, but after an
+    ordinary stop it starts at once. An owner that cannot renew its lease for 12 s logs a warning, and answers with
+    `Busy` until the storage is back. If another owner has taken the name by then, the first owner fails, as do its
+    restarts, and it stops. The lease is in the bucket `checkpoints`, at the hub if the realm has sites.
+
     Args:
         table: The path of a CSV file with one row for each person, or as many as `Terms.rows_per_person` allows.
         terms: The owner's rules, which define the permitted questions, who may ask them, and the privacy budget.

@@ -7,6 +7,10 @@ can check the result before you approve its release.
 To query other people's data, find the owners with 'ls'. 'ask' returns a statistic with differential privacy, 'overlap'
 finds the entries that your list shares with an owner's list, and 'run' runs a WebAssembly program on an owner's table.
 'beacon' answers questions about genomes over HTTP, using the GA4GH Beacon v2 protocol.
+
+'check' needs no broker and spends no budget. It shows the first two rows and the last row, because an export may end
+with a total or a note. Without --terms or --column, it shows all columns, and counts each row as a person. If some
+owners fail, 'ask' prints the result of the others, and exits with status 1.
 """
 
 from __future__ import annotations
