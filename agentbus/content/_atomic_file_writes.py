@@ -3,6 +3,11 @@
 New files and folders are written under hidden names beside their final ones, synced, and renamed when all are
 complete. One process at a time works on a target. It holds a lock: on the target if that is a folder, and otherwise on
 a hidden file beside the target. A lock file that nobody holds marks the partial files of a killed process.
+
+The hidden names end in ``.agentbus-part``. A target file that is itself a mount point cannot be replaced by a rename,
+and is overwritten in place. Cancellation, Ctrl-C and SIGTERM remove the partial files. SIGTERM is delayed for that
+purpose, but only if the program has no handler of its own and runs its event loop in the main thread. The partial files
+of a killed process are removed by the next save to the same path.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Version 1 is written. Version 2, which wraps version 1 and adds an index, can also be read. The index is ignored.
 
 Reference: https://ipld.io/specs/transport/car/
+
+An export and the gateway do not convert between CID versions. An archive that was requested as ``Qm...`` lists its root
+in version 0, and the other blocks keep their original version.
 """
 
 from __future__ import annotations

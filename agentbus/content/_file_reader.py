@@ -26,6 +26,9 @@ class Reader:
     ``read()`` or use ``async for`` at the start of the file, the whole file is downloaded in the background.
 
     If a call fails or is cancelled, the position is unchanged, and the call can be repeated.
+
+    The reader fetches at most 32 MiB in advance. With `async for`, the background download starts after the first 4
+    MiB. Seeking also works in encrypted content. `agentbus content ls` shows a partly read file as `unfinished`.
     """
 
     def __init__(

@@ -39,6 +39,24 @@ class Content:
     is computed from a hash of the data. The data is stored and transferred in pieces called *blocks*. All nodes that
     one user runs on one machine share one store. Wherever an address is expected, you can also pass a path such as
     ``CID/NAME/NAME`` to select a file inside a stored folder.
+
+    An address may be a CID, ``ipfs://CID`` or the URL of a gateway. `unpin`, `remove` and `wait_for_replicas` do not
+    accept a path inside a folder. To send an address in a message, use a `Blob` or a plain string. In a ``.proto``
+    file, import ``agentbus/wire/v1/content.proto`` and use ``agentbus.wire.v1.Blob``. Identical blocks are stored once.
+
+    The least recently used unpinned content is evicted when a write would exceed the store's limit, or would leave less
+    than 1 GiB free (5% on a disk below 20 GiB). A download that cannot fit is refused before it evicts anything.
+    Content is never removed while it is being read, saved or downloaded by another node. The blocks of an unfinished
+    download are removed by `agentbus content gc`, when their space is needed, or by any eviction after a day without
+    progress. The store reserves 8 MiB, so that the commands `ls`, `get`, `rm` and `gc` work on a full disk.
+
+    * Each forked worker must start its own node. Using a node that was inherited from the parent raises `Closed`.
+    * A copy of the store's folder or disk image counts as a second store for `replicas`.
+    * A store on a network file system logs a warning, because its SQLite index (in WAL mode) works only within one
+      machine. A second machine cannot open the store while the first has it open, or for 90 s after the first has
+      crashed.
+    * On a read-only mount or without write permission, content can be read and served, but adding and fetching raise
+      `ContentFailed`. If `root` writes to another user's store, the new files are given to that user.
     """
 
     __slots__ = ("_port", "_station")
@@ -70,6 +88,8 @@ class Content:
         repairs its damaged blocks, but never revokes access. If you add it again with fewer `readers`, a warning lists
         the earlier readers that still have access.
 
+        Pipes, sockets and devices in a folder are an error. The store's own folder is left out.
+
         Args:
             source: The path of a file or folder, bytes, or a stream of bytes.
             readers: The agents and roles (such as ``role:operator``) that may fetch the content. By default, all
@@ -83,7 +103,9 @@ class Content:
             hidden: Whether files and folders whose names start with a dot are added.
             links: What to do with symbolic links that lead out of a folder. ``"auto"`` follows the links of the Hugging
                 Face cache and leaves out the others, ``"follow"`` follows all, and ``"keep"`` stores them as links.
-                ``"follow"`` also follows a link whose target is left out, such as a link into a hidden folder.
+                ``"follow"`` also follows a link whose target is left out, such as a link into a hidden folder. With
+                `"follow"`, a cycle or a broken link is an error. `"keep"` logs a warning, and `save` refuses a folder
+                with such a link. A link within the folder is stored as a link.
             only_hash: Compute the address, and add nothing.
             wait_s: Wait up to this many seconds for the copies that `replicas` asks for.
             progress: Called with the bytes done and the total bytes. The total is 0 while it is unknown.
@@ -204,9 +226,18 @@ class Content:
         If you save a file, it overwrites an existing file once the new file is complete, even without `replace`. To
         save a folder, pass a path that does not exist yet or is an empty folder, or set `replace`.
 
+        An existing folder is kept, with its permissions, and may be a mount point. A new file gets the permissions of
+        the file that it replaces. If `path` is a symbolic link, the link stays and its target is written. If `path` is
+        a pipe or a device, a file's bytes are written into it. The store's own files cannot be overwritten. Several
+        processes may save the same content to one path at once. One of them writes, and the others only check the
+        result.
+
         Args:
             replace: Whether to overwrite whatever is at `path`. If `path` is a folder, all files and folders in it that
-                are not part of the content are deleted.
+                are not part of the content are deleted. The old files stay until all new files are written, so the disk
+                needs room for both. The new files are then renamed one by one, so a reader or a crash can see a
+                mixture, which repeating the call repairs. To switch in one step, save each version to its own folder
+                and change a symbolic link.
             progress: Called with the bytes done and the total bytes, as in `put`.
 
         Raises:
@@ -294,6 +325,10 @@ class Content:
         stored folder, it can still be read there, and a warning names the content that includes it. Copies in other
         stores are not affected.
 
+        A store does not accept a replica again that was removed from it. If you remove only the original, other stores
+        may evict their replicas ten minutes after they detect the removal. This is not a secure erase, because the
+        bytes may stay on the disk until the store rewrites their data file.
+
         Raises:
             ContentNotFound: the store does not have the content, or has it only as a part of other content.
         """
@@ -307,6 +342,15 @@ class Content:
 
     async def verify(self, *, repair: bool = False, progress: Progress | None = None) -> Verification:
         """Check that every block in the store still matches the hash in its address.
+
+        If no node has an intact copy of a block, add the original file again. A node also checks its own copy, and logs
+        the result, when another node has received a damaged block from it.
+
+        In the store's folder, ``segments/`` holds the data, and ``index.db`` holds the names, readers, pins and
+        provenance statements. If the index is missing or older than the data, commands print a warning, and no existing
+        data is evicted or collected, because the index may lack a pin. `remove` still ends access to the content that
+        the index lists, but frees no space. Content that a repair recovers is pinned, has no name and no provenance,
+        and may include content that you had removed. Its readers are unknown, so save it and add it again to share it.
 
         Args:
             repair: Whether to fetch intact copies of damaged blocks from other nodes, and to recover content that is in

@@ -2,6 +2,14 @@
 
 A link that leads out of a folder is useless on another machine, and following it could publish a private key. So such
 links are left out by default. The exception is the Hugging Face cache, where every file of a model is such a link.
+
+A link belongs to that cache if it is relative, lies under ``snapshots/REV/``, and points to a regular file in the same
+model's ``blobs/``. After a download with the Xet protocol, that entry is itself a link into a folder that all models
+share. The second link is followed too, if it points to a regular file there.
+
+The modes ``auto`` and ``follow`` make an absolute link relative if it stays inside the folder. An inside link may point
+to something that is left out, as the links of git-annex point into ``.git``. ``follow`` then adds the target, unless
+the target is missing or in the content store. Otherwise the link is stored, with a warning.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 First the blocks are found and entered into the index, as members of one pinned staging tree. Then each block that no
 other block links to becomes the root of a recovered tree. A repair that was interrupted continues from the staging
 tree.
+
+The files in ``manifests/`` record where each block starts and ends. Without them, a repair still recovers all folders
+and all files above 1 MiB. Smaller files that were added one after another, and not in a folder, are then recovered
+joined together, in pieces of up to 1 MiB.
 """
 
 from __future__ import annotations

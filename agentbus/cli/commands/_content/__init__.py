@@ -4,6 +4,15 @@ Content is identified by an address that is computed from its bytes (an IPFS CID
 the URL of the content on an IPFS gateway. It can end with a path inside a folder, as in CID/photos/cat.jpg.
 
 The store is located in the folder $AGENTBUS_HOME. Set AGENTBUS_CONTENT to use another folder.
+
+A broker is needed only to fetch content, for 'serve --members', and for 'add' with --wait or --group.
+
+'get' writes to ./NAME, where NAME is the last part of ADDRESS. With '-o FOLDER/', it writes to FOLDER/NAME, and so it
+does if you get a file and -o names an existing folder. Any other -o is the target itself. A different file at the
+target is replaced if -o names that file, and otherwise only with --replace, which needs -o.
+
+'ls' marks the replicas that this store holds as 'for others'. 'gc' also removes what failed operations have left
+behind, but keeps the large messages of the last hour. 'verify' exits with status 1 if a problem remains.
 """
 
 from __future__ import annotations

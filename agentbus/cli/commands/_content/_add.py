@@ -1,4 +1,9 @@
-"""``agentbus content add``: add files and folders to the store, or only compute their addresses."""
+"""``agentbus content add``: add files and folders to the store, or only compute their addresses.
+
+With ``--group``, the group's keeper must be running, because the command joins the group as a temporary agent to get
+its key. That agent takes the first agent name that the identity file permits, with a random string in place of a ``*``.
+Skipped files are reported on standard error.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,16 @@
-"""``agentbus content why``: show the provenance of an artifact, or what was made from it."""
+"""``agentbus content why``: show the provenance of an artifact, or what was made from it.
+
+Content can have several statements, for example if two programs have produced it. A node that fetches the content
+receives at least one statement, and as many more as fit into 128 KiB.
+
+``--made-from`` searches through folders. For a file, it also finds what was made from a folder that contains the file.
+For a folder, it also finds what was made from the folder's files. The folder must be in the local store, unless the
+input was recorded as ``FOLDER_CID/train.csv``, in which case the statement names both the file and the folder.
+
+``--public-key`` takes the Ed25519 key from the envelope itself, so a matching signature does not prove that the signer
+is trustworthy. Compare the key with a key that you trust, or pass ``--identity``, which checks that the signer is
+enrolled in the realm.
+"""
 
 from __future__ import annotations
 
