@@ -5,6 +5,16 @@
 
 The consumer of a stream source is not visible at the outbox. So a node asks the other place how far it has copied, and
 remembers the answer for the time when the uplink is down. The answer is also stored, for nodes that start meanwhile.
+
+Dropped events are logged as ``the outbox dropped durable events before they were copied``, and are added to
+``node.statistics().lost``. Progress is checked every 2 s at a site and every 10 s at the hub, so an event that was both
+copied and dropped between two checks may be counted as lost.
+
+A node sends the probe, which no stream stores, when it has found the log, at its first durable `publish`, after each
+reconnect and every minute. Two answers are logged as ``a leaf node and its hub both store this realm's durable
+events``. Such servers also have separate buckets, and `Bucket.open` warns once for each bucket unless it gets
+``site=node.site``. A leaf node without JetStream can instead use the hub's storage, by naming the hub's domain in its
+setting ``default_js_domain``. It then stores nothing while the uplink is down.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A place is the hub or one site. Each place has a JetStream domain and an outbox stream, whose metadata names the hub's
 domain. A server of `agentbus site` also has a name that ends in ``@hub``, which identifies a place with an empty disk.
+
+Nodes see each other's sites in `Peer.site`, `PeerEvent.site` and ``agentbus members``. `Bucket.open` without ``site=``
+opens the bucket at the hub. If the node's site has a bucket with the same name, the call raises `ConfigurationError`,
+and needs ``site=node.site`` or ``site="hub"``.
 """
 
 from __future__ import annotations

@@ -6,6 +6,15 @@ outboxes of the neighboring places. The payloads of large events have the same p
 Requests of durable turns and returned dead letters must stay at their place, but the filter of a source cannot exclude
 a subject. The outbox therefore stores them under ``{realm}.local.>``. Only the log of the same place copies those
 subjects, and renames them to ``{realm}.log.>`` again.
+
+The outbox is named ``agentbus_{realm}_out``, and ``Node(durable=StreamLimits(...))`` sets its limits and the log's
+limits alike. `publish` returns the sequence number in the outbox, and ``ctx.delivery.sequence`` is the number in the
+log. A large event that arrives before its payload waits without using a delivery attempt, and later events may overtake
+it. Each place records its own monitoring history, and the hub's history includes the histories of the sites.
+
+A server that becomes a hub keeps its log and the positions of its handlers, and sites receive only later events. A site
+that is added later receives all events that are still in the hub's outbox. If a log is lost, a node creates it again,
+and the events that are still in the outboxes are handled again.
 """
 
 from __future__ import annotations

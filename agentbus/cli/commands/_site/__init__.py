@@ -6,6 +6,22 @@ the hub. A site keeps working while this connection is down, and catches up when
 `agentbus site init DIR --hub HOST:7422` writes the hub's configuration, and `agentbus site add DIR NAME` creates a
 folder with a site's configuration. Start each server in its folder with `nats-server -c server.conf`. For a realm with
 identities, DIR is the folder that `agentbus realm init` created.
+
+A site's name consists of letters, digits, '-' and '_', and must differ from 'hub' and from the other sites. Outboxes
+retain events for twice the --alone time, but at least for seven days. If the hub is down, 'add' writes the folder but
+cannot register the site, whose events then wait in its outbox. Repeat the command later. In a realm with identities,
+the enroller registers the site instead.
+
+After 'add --update', copy the new files to the site, but not the folder 'jetstream', where the site stores its data. A
+longer --alone time reaches the site's streams over the uplink. In a realm without identities, also run 'add --update'
+after a server has lost its disk. Until then, such a hub copies no events, and such a site retains events for only seven
+days.
+
+'rm' needs a running hub, and does not delete the site's folder. With identities, it revokes the site's key, and the hub
+disconnects the site. Without identities, the site can exchange live messages until you stop its server.
+
+'ls' works at the hub and at a site. While an uplink is down, it shows '?' for the events that wait at the other end. At
+a site, it then counts the events that were published since the last contact.
 """
 
 from __future__ import annotations

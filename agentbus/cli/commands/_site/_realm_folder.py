@@ -1,4 +1,29 @@
-"""The folder of a hub and its sites in a realm with identities. It has the same methods as `PlainSiteFolder`."""
+"""The folder of a hub and its sites in a realm with identities. It has the same methods as `PlainSiteFolder`.
+
+A site needs no enroller. The hub's enroller renews the identities of the site's nodes, and creates the site's streams
+again if the site loses its disk. ``agentbus realm renew`` writes new certificates into the sites' folders. Every site
+has its own bucket ``checkpoints``, and the buckets that ``--bucket`` names.
+
+When a node first connects to a site, the hub gives it an identity that is valid for an hour plus the ``--alone`` time.
+The node still renews it at least every hour, so the ``--alone`` time is left when an outage starts. If the uplink may
+be down at the first connection, enroll the node with ``--site``. A node whose identity has expired enrolls again
+through its usual server when the uplink is back. ``agentbus identity revoke`` names the sites that have not received a
+revocation, and each site fetches it a few seconds after its uplink is back.
+
+If the hub is a single server, each change to the realm interrupts the live traffic of the uplinks for a moment. In a
+cluster, each server accepts uplinks at its own host's address, and servers that share a host use consecutive ports.
+After ``agentbus realm change --cluster``, run ``site add --update`` for each site, or the site connects only to the
+first server.
+
+A site's server can send and receive live messages, subscribe to the inboxes of nodes, copy the hub's outboxes and voter
+sets, read and write the hub's buckets and sharding jobs, and fetch the settings of the NATS accounts. It cannot sign in
+a node's name, enroll a node, or read the hub's log, dead letters, claims or history, or another site's streams. Nor can
+it create, change, purge or delete a stream at the hub, change an account, or join the hub's cluster.
+
+Stream data is delivered to a node's inbox, where a site's server could read it. A node at the hub therefore uses a
+special inbox for such data, which uplinks do not carry. It does so only if it connects to a URL from its identity,
+which is the default, and was started with an identity that was issued after the first ``site add``.
+"""
 
 from __future__ import annotations
 
