@@ -86,12 +86,33 @@ async def compute(
 
     If the call raises `BudgetExceeded`, `AllFailed`, `EscrowRefused` or `ChainFailed`, the error's attribute `results`
     holds the results that had been checked by then. Its attribute `unchecked` holds the results that only one provider
-    has delivered, which may be wrong.
+    has delivered, which may be wrong. Both map a chunk's index to its result, and omit the results of known cheats.
+
+    If two results differ, further providers run the chunk until two agree. A provider whose result differs from theirs
+    is a cheat. It gets no more work or money in this job, its count in `record` returns to 0, and all its unchecked
+    chunks run again, which is why results are returned only at the end. Because its bill stays unpaid, it may refuse
+    your jobs for ten minutes. A provider that lies very rarely may never be caught by the random sample.
+
+    A chunk goes to another provider if its provider dies, or if its run takes three times the job's median and at least
+    a second. A provider that is restarting, unreachable or `crowded` is retried for a minute, during which interrupted
+    runs do not count as failures, and the job waits if it needs that provider. A provider gets no more work if it fails
+    three chunks in a row that others complete. A provider whose price for all chunks exceeds `limit` gets only the
+    chunks that no cheaper provider can run. An unavailable chain is retried for a minute. If only the last payment
+    fails, an error is logged, and the results are returned.
+
+    After the refusal `expired` (see `hire`), the run is repeated on a new tab. After `unpaid`, the chunk is tried up to
+    three times. `settled` is logged as an error, and `limit` ends the job. Any other refusal drops the provider. If the
+    job then fails because of a `new price`, its `AllFailed` error is retryable.
+
+    A trap is a result, and is paid. A run that times out, or fails through the provider's own fault, is not paid. Allow
+    more fuel than the program needs, and avoid deep recursion. Versions of wasmtime reach these limits at different
+    points, so an honest provider could otherwise be taken for a cheat.
 
     Args:
         speaker: The buyer.
         address: The program's address in the content store, as `node.content.put` returns it. The program must be a
-            WASI command module, which is a WebAssembly program with a ``_start`` function.
+            WASI command module, which is a WebAssembly program with a ``_start`` function. It may have at most 64 MiB.
+            To compile C on Debian, install `clang`, `lld`, `wasi-libc` and `libclang-rt-dev-wasm32`.
         chunks: The inputs. Each chunk is the standard input of one run, and may have at most 32 MiB. The output of a
             run may have at most 1 MiB.
         limit: The maximum number of ticks to pay for the whole job. Runs that check or repeat a chunk are paid too.

@@ -32,6 +32,28 @@ def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000)
     The agent's attribute `payments` sets how the agent is paid. By default, the money goes to the escrow account that
     has the same name as the agent. That account must exist by the time the agent's `@on_start` methods have finished.
 
+    The account must have been opened by the agent or its node, because a stranger can open an account under any name.
+    Otherwise the seller does not start, and `hire` does not pay.
+
+    A call that fails before its first part costs nothing, and the request's bytes are free. Tokens cannot be priced,
+    because the buyer could not verify their number. A durable behavior cannot be priced, because it keeps running after
+    its buyer has left. The seller's `@tool` methods stay free, even if they call the priced method.
+
+    A priced language model takes `Ask` and streams `Part` messages. Its own argument `price` is unrelated, and states
+    what the model costs the seller. ``Model(to=...)`` opens no tab, and is refused. A priced `Model` stores separate
+    sessions for each buyer. A `Hosted` agent does not, so its buyers should choose session names that others cannot
+    guess.
+
+    If the next part would raise a debt above `credit`, the seller pauses the call and asks for payment. Without a
+    payment, the call fails with `Refused` after 15 s, and further calls fail after 2 s until the debt falls. The seller
+    remembers an unpaid debt for ten minutes after the tab's last charge, and logs when it forgets the debt. Until then,
+    the debt counts against the buyer's `credit`, and payments on a new tab do not reduce it.
+
+    Each process of the seller counts debts separately, over all tabs of a buyer. A buyer that never pays therefore gets
+    `credit` for free from each process and under each of its names, every ten minutes and after each restart. The
+    seller charges only for the parts that the buyer reports as received, so a liar gets up to `credit` for free in each
+    call. Limit that loss with ``@rpc(..., rate=...)``.
+
     Args:
         call: The price of each call, in ticks. It is charged together with the first part of the reply.
         part: The price of each part (chunk) of the reply, in ticks. A reply that is not streamed is one part.

@@ -104,6 +104,13 @@ def run_wasm(
     The call blocks. Within one process, only one call of `run_wasm` runs at a time. In an agent, write
     ``await ctx.work(run_wasm, module, stdin, process=True)``, which also ends the run when the handler is cancelled.
 
+    The same input always gives the same output. The module has no arguments or environment variables, and NaNs are
+    canonical. Threads, 64-bit memory, garbage collection and exceptions are switched off. A module may make 1,000 WASI
+    calls, plus one for each 20,000 units of `fuel`, and then ends with the trap `out of fuel`. Too much output, an exit
+    status other than 0 and an unknown import are traps too. A trap names any refused WASI call, such as `random_get`.
+    Without a trap, standard error is discarded. The sandbox reserves more than 4 GiB of address space, so it raises
+    `MemoryError` under a lower ``ulimit -v``.
+
     Args:
         module: The bytes of the ``.wasm`` file.
         stdin: The standard input.

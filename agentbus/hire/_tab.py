@@ -63,6 +63,29 @@ async def hire(
     The buyer pays automatically whenever its debt reaches half of `listing.credit`, whenever the seller asks for
     payment, and at the end of the ``async with`` block.
 
+    Each payment is a transfer with a unique id, which is repeated if its outcome is unknown. When the seller asks, the
+    buyer pays on all its tabs with that seller, first for the parts that your code has read, and after 5 s also for
+    unread parts. A buyer pays for each part, whatever its quality. A call that still runs at the end of the block ends
+    with `Closed`, and the seller stops its work.
+
+    If the seller has restarted, `hire` pays what is owed, opens a new tab and sends the call again. You keep the same
+    `Tab`, and `limit` and `Tab.paid` cover both tabs. The same happens if a call reaches another process of the seller,
+    which returns its existing tab if it has one. A call to a seller with n processes is therefore sent about n times,
+    so give each process of a busy seller its own agent name.
+
+    A `Refused` error has one of these values in `reason`, which is empty if the handler itself has refused. Only the
+    first three are `retryable`.
+
+    * `expired`: The tab ended during the call, which is not charged further.
+    * `unpaid`: The buyer's debt is overdue.
+    * `crowded`: The seller has so many open tabs on a chain that it could not collect this tab in time.
+    * `too large`: A part exceeds `credit`, or a job exceeds a provider's limits.
+    * `new price`: The listing is out of date. The error states the new price. Call `listings` again.
+    * `terms`: The seller does not accept the account, the locked coins or the tab's lifetime.
+    * `settled`: The seller ended a tab on a chain before the last payment arrived.
+    * `no tab`, `left`: The request has no tab, or the buyer has already left the call.
+    * `limit`: The buyer's own limit is reached. This error is a `BudgetExceeded`.
+
     Args:
         speaker: The buyer, which is a `Node` or a `Context`.
         listing: One of the results of `listings`.
@@ -96,6 +119,10 @@ async def hire(
 
 class Tab:
     """A buyer's running bill with one seller. `hire` creates the tab, and any number of calls may use it at once.
+
+    `paid` never exceeds `limit`, however many calls run at once. Until its first part is charged, each call reserves
+    the minimum price of a reply, which is `call + part`. If too little is left, the call raises `BudgetExceeded`
+    without being sent.
 
     Attributes:
         listing: The behavior and its prices.

@@ -125,6 +125,9 @@ class AssignmentAuctioneer:
     with a `Call`. The auction runs in phases, and each phase has a smaller minimum price increment than the previous
     phase.
 
+    The auctioneer does not know what a lot is worth to a bidder, and assumes honest bids, so use it only within a team.
+    Duplicated and reordered messages do no harm. An assignment has at most 4,096 lots.
+
     Args:
         n: The number of lots.
         bidders: The number of bidders. The default is `n`, which is also the maximum. With fewer bidders than lots

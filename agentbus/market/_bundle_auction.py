@@ -83,6 +83,13 @@ class BundleAgent:
     for tasks and sends its neighbours the winning bids that it knows. An agent's *bundle* is the set of tasks that it
     is currently winning.
 
+    Pass a `Tick` to `handle` at each `next_deadline`, and send the beliefs of each returned `Tell` to the neighbour
+    that it names. Pass the `Beliefs` that you receive to `handle` too. `settled` reports whether the team has agreed.
+
+    The result is usually close to the optimum, and no task goes to two agents. Half of the optimum is guaranteed if
+    taking one task never makes another task more valuable. Bids are floats, because they are only compared and never
+    paid. They are trusted, so use the algorithm only within a team. There may be at most 10,000 tasks.
+
     Args:
         name: A name that is unique in the team.
         tasks: The names of all tasks.

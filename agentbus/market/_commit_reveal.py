@@ -77,6 +77,10 @@ class CommitReveal:
     A commitment is a hash of the bid (see `commitment`), so not even the auctioneer can read a bid before it is
     revealed.
 
+    A bidder can back out by not revealing. To discourage this, collect a deposit, and do not refund the bidders in
+    `Outcome.forfeits`. Nothing proves that the auctioneer has counted every revealed bid, so each bidder must check
+    that its own bid was counted.
+
     Args:
         lot: The name of the lot, which is part of each commitment.
         commits_until_s: The deadline for commitments.

@@ -235,6 +235,10 @@ class DoubleAuction:
 
     An order that cannot trade at once waits in the order book (see `OrderBook`).
 
+    The best price is filled first, and at equal prices the earliest order. An order can be filled partially. A new
+    order that would match an older order of the same trader is cancelled, and the older order keeps its place. The name
+    of the trader is not verified.
+
     Args:
         closes_s: The time at which the market closes and cancels all waiting orders. With None, the market never
             closes.

@@ -164,7 +164,10 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal:
-    """Effect: an event was refused and changed nothing."""
+    """Effect: an event was refused and changed nothing.
+
+    Invalid options of an auction, such as a deadline of NaN, raise `ConfigurationError` instead.
+    """
 
     party: str
     reason: Reason
@@ -270,6 +273,11 @@ class Ticks:
     """Converts between decimal prices and amounts, which are whole numbers of ticks.
 
     For example, ``Ticks("0.01").amount("12.50") == 1250``.
+
+    Amounts are integers, because sums stay exact and equal bids compare equal on every machine, whereas `Decimal` can
+    round silently. An amount may also be a whole number of another type, such as `numpy.int64(5)`, `Decimal("5")` or
+    `5.0`. A float above 2^53 is refused, because it may have been rounded. The payment of a job is a float, so convert
+    it with ``amount(round(payment, 2))`` before you transfer it, and skip a payment of 0.
 
     Args:
         size: The value of one tick, as a decimal number above 0. A float is converted through its string form, so

@@ -40,6 +40,8 @@ MAX_BEATS = 1_000_000
 class DutchAuction:
     """An auction of one lot in which the price falls until a bidder accepts it.
 
+    The first bid wins at the current price, so bidders with a low network latency have an advantage.
+
     Args:
         opens_s: The start time.
         opening: The first price in ticks. In a sale, it should be above all expected bids. In a procurement the price

@@ -77,7 +77,15 @@ class _Opinion:
 
 
 class Reputation:
-    """Collects the ratings that agents give one another, and computes from them how far each agent can be trusted."""
+    """Collects the ratings that agents give one another, and computes from them how far each agent can be trusted.
+
+    Each rater passes its own trust on to the agents that it has rated positively, or to the pre-trusted agents if there
+    are none. Many ratings give a rater no more influence. Reputation helps little against agents that cheat on half of
+    their jobs, and only partly against agents that work well but praise cheats.
+
+    One process holds all ratings in memory, for at most 100,000 agents and 1,000,000 pairs of a rater and a rated
+    agent. The distributed form of EigenTrust is not implemented.
+    """
 
     def __init__(self, config: ReputationConfig) -> None:
         self.config = config

@@ -34,6 +34,10 @@ from ._model import (
 class SealedAuction:
     """An auction of one lot with one sealed bid per bidder.
 
+    A second bid from the same bidder is refused. The auctioneer sees each bid as it arrives, and could move a second
+    price by inventing a bid. `CommitReveal` prevents that. Two bidders can also move a second price by agreeing that
+    one of them will not bid.
+
     Args:
         closes_s: The end of bidding. A bid at exactly that time is too late.
         side: Whether the highest or the lowest bid wins.
@@ -121,7 +125,10 @@ def first_price(
     invited: Collection[str] | None = None,
     max_bidders: int = MAX_BIDDERS,
 ) -> SealedAuction:
-    """A sealed-bid auction whose winner pays its own bid."""
+    """A sealed-bid auction whose winner pays its own bid.
+
+    To make a profit, bidders offer less than the lot is worth to them.
+    """
     return SealedAuction(
         closes_s=closes_s,
         side=side,

@@ -212,6 +212,19 @@ AgreementEffect = Instruct | Moved | Refusal
 class Agreement:
     """The state machine of one agreement, from one party's point of view.
 
+    The buyer, the provider and the arbiter each run a copy. The state machine sends nothing and does not read the
+    ledger, so your agents must exchange the events, and carry out each `Instruct`. An instruction can be repeated after
+    a restart without paying twice, because the transaction ids start with the demand's id. An invalid event returns a
+    `Refusal`.
+
+    `Offer` leads to the state `OFFERED`. `Acceptance` instructs the buyer to place the hold, and `Escrowed` leads to
+    `AGREED`. `Usage` leads to `USED`, `Approval` to `SETTLED`, `Contest` to `DISPUTED`, and `Ruling` to `RESOLVED`. The
+    provider is never paid for more units than were agreed or reported.
+
+    If no usage is reported in time, the agreement expires, and the buyer is instructed to take its money back when the
+    hold has expired. If the usage is not paid by `settle_until_s` and there is an arbiter, the provider is instructed
+    to open a dispute. To avoid a needless dispute, pass `Paid` as soon as the payment is in the ledger.
+
     Args:
         demand: The buyer's demand and its terms.
 

@@ -5,6 +5,9 @@ per byte of the reply (BYTE). CREDIT is the most that a buyer may owe. All amoun
 money.
 
 To call such a behavior, use 'agentbus call AGENT BEHAVIOR JSON --pay LIMIT'.
+
+Name the buyer with --buyer, unless you use an identity, whose node name is then the buyer's name. --pay works only with
+the escrow ledger, and not with a blockchain.
 """
 
 from __future__ import annotations

@@ -68,6 +68,8 @@ class Auditor:
     The auditor replays every transaction. It checks that the ledger's rules allowed the transaction at that point, and
     that the replay produces the stored entries. It also checks that the stored accounts and holds match the result of
     all transactions.
+
+    Use this class to audit a backup.
     """
 
     def __init__(self) -> None:

@@ -77,6 +77,11 @@ class EscrowClient:
     The calls raise `DeadlineExceeded` if no answer came in time. In that case the transaction may or may not have been
     executed, so repeat the call with the same id.
 
+    Amounts are whole numbers from 1 to 2^63 - 1. Any agent may open an account, and may read all accounts, holds and
+    receipts. While the broker is down, calls wait for it up to `timeout_s`. An expired hold is not refunded
+    automatically, so that no timer has to survive a crash. After a restart, a payer should repeat its open calls, and
+    call `refund` for its expired holds.
+
     Args:
         speaker: The `Context` or `Node` on whose behalf the client sends its requests.
         ledger: The name of the ledger.
@@ -146,6 +151,8 @@ class EscrowClient:
 
         Only the owner of the payer's account may call this. If the hold was created with ``disputable=True``, the rest
         stays held until the hold expires or the payee calls `accept`.
+
+        Until then, you can pay more by calling this method again.
         """
         return await self.do(transaction, Settle(hold=hold, amount=amount))
 
@@ -176,6 +183,9 @@ class EscrowClient:
         """Decide a dispute by paying `amount`, which may be 0, to the payee and returning the rest to the payer.
 
         Only the hold's arbiter may call this.
+
+        The arbiter divides only the money that is still held, and cannot take back what was paid. Neither party can end
+        a dispute, because that party could then bypass the arbiter.
         """
         return await self.do(transaction, Resolve(hold=hold, amount=amount))
 
@@ -200,7 +210,10 @@ class EscrowClient:
         return account.balance if account is not None else 0
 
     async def held(self, hold: str) -> Held | None:
-        """Return the record of a hold, even if the hold has ended. Return None if there is no such hold."""
+        """Return the record of a hold, even if the hold has ended. Return None if there is no such hold.
+
+        Before a payee starts work, it should check `disputable`, `arbiter` and `expires_s`.
+        """
         found = await self._query(EscrowQuery(ledger=self.ledger, hold=_text("hold", hold)))
         return found if isinstance(found, Held) else None
 
