@@ -5,6 +5,9 @@ content, so that a clerk cannot show one proposal under an id and collect votes 
 
 A proposer can also choose an id, which stays the same when the proposal is repeated with another deadline or charter.
 The chosen id is stored in the nonce, so it is signed, and every release can verify the proposal.
+
+The signed fields are the charter's hash, the proposal's id and deadline, and the message with its full type name. A
+voter also signs its answer, so a vote cannot be reused for another proposal.
 """
 
 from __future__ import annotations

@@ -38,6 +38,9 @@ class Charter:
 
     To change a charter, propose a new one, for example ``dataclasses.replace(charter, needed=4)``.
 
+    The proposer cannot choose another rule. A decision counts only under the charter that was in force when it was
+    logged.
+
     Args:
         name: The group's name.
         members: Maps each member's name to its public key, which is `KeyPair.public`. A charter can have up to 1,000
@@ -46,12 +49,15 @@ class Charter:
             `weights` sets another weight.
         log: The public key of the clerk's log. Pass ``Key.of(signer)``, where `signer` is the signer that you give to
             the `Clerk`.
-        witnesses: Maps the name of each `Witness` agent to its public key. Get that key with
-            ``Key.of(signer, COSIGNATURE)``, where `signer` is the witness's signer. More than two thirds of the
-            witnesses must cosign a decision.
+        witnesses: Maps the name of each `Witness` agent to its public key. Get that key with ``Key.of(signer,
+            COSIGNATURE)``, where `signer` is the witness's signer. More than two thirds of the witnesses must cosign a
+            decision. A charter can have up to 60 witnesses, which need not be members. Move only one witness at a time.
+            Its former host could have kept the key, and excluding that host needs a new log with new keys. In a
+            container, put a witness's folder on a persistent volume, and keep ``sync=True``.
         weights: Maps a member's name to the weight of its vote. Members that are not listed have the weight 1.
         needed_for: Thresholds that replace `needed` for certain types of proposal, keyed by full type name. A proposal
-            to change the charter has the type ``agentbus.wire.v1.Charter``.
+            to change the charter has the type ``agentbus.wire.v1.Charter``. If you raise a threshold, raise the
+            threshold for charters at least as far, or a smaller group could first change the charter.
 
     Raises:
         ConfigurationError: A key is invalid or used twice, or a threshold is higher than the total weight of all

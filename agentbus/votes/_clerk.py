@@ -36,6 +36,26 @@ class Clerk(Agent):
     Members do not have to trust the clerk, because they verify each decision. If `store` is an `InBucket`, you can run
     further clerks with the same arguments. They stand by, and one of them takes over when the active clerk dies.
 
+    Only a member's first vote counts. The clerk refuses a contradicting vote (`already voted`), a vote after the end
+    (`too late`), a vote for an unknown proposal (`no proposal`), and votes of removed members. Deadlines follow the
+    clerk's clock. An open proposal does not block other proposals. Only accepted proposals are logged, but a rejected
+    proposal that has an `id` is kept too. Open proposals and votes survive a restart. Voters need a running clerk even
+    to read past decisions.
+
+    A standby takes over about 2 s after the active clerk is killed, or about 13 s after it hangs, and the bucket then
+    refuses the former clerk's writes. In a realm with sites, the bucket and the lease are at the hub. In a realm with
+    identities, declare the bucket with ``--bucket``, and enroll each clerk's node for an agent that is named like the
+    prefix `InBucket.under`.
+
+    After each start, the clerk accepts nothing until more than two thirds of the witnesses have answered. If cosigned
+    records are missing, as in an old backup, it logs an error, and refuses proposals until you restore the complete
+    log. An old backup also lacks the newer open and rejected proposals, so their ids can be used again.
+
+    A dishonest clerk can report a proposal as rejected, ignore a deadline, or count a member's second vote. It can also
+    put a repeated `id` to the vote again, which an `@enacts` method can detect by `Decision.proposer` and
+    `Decision.chosen_id`. Members use the first reply from any clerk, so any agent of the realm can pose as a clerk, and
+    delay a proposal or report it as rejected.
+
     Args:
         charter: The charter with which the log was started. The clerk reads any later charters from the log.
         store: A `Folder` or `InBucket` that nothing else uses. It holds the log, the decisions and the open proposals.

@@ -75,16 +75,32 @@ async def propose(
     A proposal does not count as a vote, so the proposer must vote separately. Cancelling the call does not withdraw the
     proposal. The call keeps waiting while a clerk restarts or another clerk takes over.
 
+    A refused proposal is not retried. The `reason` of the `Refused` error is one of the following. Only the first two
+    are `retryable`, because a new call gets a new deadline.
+
+    * `too many`: The member has 1,000 open proposals. Repeat the call when some of them have ended.
+    * `expired`: The deadline passed before the clerk processed the proposal. Raise `deadline_s`, and compare the
+      clocks.
+    * `id used`: The member has used the `id` for other content. Choose a new id.
+    * `earlier key`: The member has used the `id` with an earlier key. Pass that key to `outcome_of`. Inside an
+      `@enacts` method, the call returns the decision instead.
+    * `too large`, `bad charter`: The proposal does not fit into the clerk's store, or the proposed charter is invalid.
+    * `clerk full`, `clerk too old`: Free space in the clerk's store, or upgrade the clerk.
+    * `clerk lacks charter`: The `id` was decided under a charter that the clerk does not know. Start the clerk with the
+      first charter.
+
     Args:
         node: A `Node`, or the `Context` of a handler.
         charter: The charter that is in force, such as `Voter.charter`.
-        value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses.
+        value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses. Put larger data
+            into the content store, and propose its address.
         key: The key pair of the member that makes the proposal.
         deadline_s: How long the members have to vote, in seconds. The maximum is 366 days. Repeating an `id` does not
             move the deadline.
         id: An idempotency key of up to 256 printable characters. Each member has its own ids. An id is decided once,
             and a repeated call returns that decision, also after a restart or a change of the charter. Without an id,
-            each call makes a new proposal.
+            each call makes a new proposal. A proposal that expired, or whose charter was replaced, also uses up its id.
+            A removed member still gets the decisions for its old ids.
 
     Returns:
         The decision. An accepted decision has already been checked with `verified_decision`.

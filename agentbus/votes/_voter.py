@@ -69,6 +69,11 @@ def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
     again later. If voting on the proposal ends while the method is running, the method is cancelled. The method is not
     called if the proposed message has fields that this voter's version of the message class does not define.
 
+    The same holds for unknown enum values, and a warning is logged. The method is called once for each open proposal,
+    and several calls can run at once. The voter first enacts the decisions that the clerk had logged when it listed the
+    proposal. To prevent a deadlock, it waits only 2 s while an `@enacts` method is itself waiting in `propose`. An
+    `@enacts` method must not wait for this voter's vote in any other way.
+
     Args:
         kind: A message class, or `Charter` for changes of the charter.
     """
@@ -84,6 +89,10 @@ def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
     method may receive the same decision more than once. If a method raises an exception, it is called again with the
     same decision, and later decisions wait. If a decision cannot be decoded as `kind`, the voter logs an error and
     skips the decision.
+
+    A decision with unknown fields or enum values is enacted, with a warning. If the method calls `propose`, pass an
+    `id`, because the method can run twice. If other programs make proposals, save each new charter for them in an
+    ``@enacts(Charter)`` method.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -123,6 +132,12 @@ class Voter(Agent):
     member, the voter applies decisions but does not vote. If the log forks, the voter logs an error, and neither votes
     nor applies decisions until it is started again.
 
+    A proposal that is logged twice counts once. A decision whose type has no `@enacts` method is skipped. The clerk
+    stores each accepted proposal and its votes in the subfolder ``attached/`` of its log. If such a file is missing,
+    the voter logs an error, and enacts nothing further until you restore the file. The voter casts no vote while the
+    clerk has fewer records than the voter has read. After a fork, restore the complete log before you restart the
+    voter.
+
     Args:
         charter: The charter with which the log was started. The voter reads any later charters from the log. If you
             pass a later charter, the voter skips the decisions that were made under earlier charters.
@@ -135,7 +150,8 @@ class Voter(Agent):
             voter starts, its `@enacts` methods receive only decisions with a higher number. To keep the number across
             restarts, save and restore it in a `CheckpointedAgent`.
         enacted_root: The log's size and root hash after that decision, as a string. Save and restore it together with
-            `enacted`, so that the voter also detects a fork that happened while it was not running.
+            `enacted`, so that the voter also detects a fork that happened while it was not running. Both values are
+            valid for only one log, so delete the checkpoint if you start a new log.
     """
 
     enacted: int = -1

@@ -10,6 +10,13 @@ charter that you give with --charter, these subcommands find and use the current
 'verify' checks a decision offline. It reads a file that contains the decision, serialized with `bytes(decision)`, and
 exits with status 1 if the decision is not valid. Without --log, it cannot check whether the charter had been replaced
 before the decision.
+
+An ID is a hash of the proposal, so you vote on exactly what 'ls' has shown. Proposals are never shortened. Without
+--import, --proto or --descriptors, fields are shown by number. In a realm with identities, you need the role 'agent' or
+'operator'.
+
+If the clerk's log is in a bucket, copy it to a folder for --log with `agentbus.ledger.download`. To check that folder
+with 'agentbus audit verify', pass the number of required cosignatures as --quorum, such as 3 for four witnesses.
 """
 
 from __future__ import annotations
