@@ -7,6 +7,8 @@ buyers open with `agentbus.hire.hire`. This package needs the extra ``chain``.
 * `ChainPayments` pays for tabs through the contract ``tabs``. `reclaim` takes back the coins of expired tabs.
 
 The contracts are not audited.
+
+Their Vyper sources, ABIs and bytecode are in the package's folder ``agentbus/chain/contracts``.
 """
 
 from __future__ import annotations

@@ -72,6 +72,8 @@ class Anchor(Agent):
     checkpoint (a signed size and root hash) without waiting for the interval. After a failure the agent logs an error
     and tries again. The log never waits for the chain.
 
+    After a failure, the attempts are at most a minute apart.
+
     Args:
         ledger: The `Ledger` agent that keeps the audit log. It must run on the same node as this agent.
         chain: A client that has the key with which the contract was deployed.

@@ -98,6 +98,16 @@ class Web3Provider(Protocol):
 class Chain:
     """A client of an EVM chain. Creating the first `Chain` imports web3.py, which takes about two seconds.
 
+    Transactions are signed locally. Processes on one machine take turns by locking the key file. A stuck transaction,
+    or one that is refused because fees have just risen, is signed again with the same nonce, so it cannot run twice. It
+    then offers the current fee or 25% more than before, whichever is higher. Only the process that has signed a
+    transaction raises its fee.
+
+    After `timeout_s`, the call raises `ChainUnavailable`, but the transaction may still run. The client sends it again
+    before its next transaction, or cancels it if it sends coins. If the chain refuses the first attempt, or the account
+    has too few coins, the call raises `ChainFailed`. A request that hits the endpoint's rate limit is retried for eight
+    seconds.
+
     Args:
         url: The HTTP URL of the chain's JSON-RPC endpoint, or an asynchronous provider of web3.py.
         key: The path of a file that contains the account's private key, as 64 hexadecimal digits. Without a key, the

@@ -49,17 +49,49 @@ class ChainPayments:
     seller collects the newest total in one transaction, and returns the remaining coins to the buyer in a second
     transaction.
 
+    If the two sides differ in the chain, the contract or `tick_wei`, `hire` raises `ConfigurationError`. If the tab's
+    lifetime is too short, it raises `Refused`. Nothing is locked in either case. That check allows 15 s for the buyer's
+    transaction. After a slower transaction, the seller may refuse the first call, and releases the coins. The seller
+    also checks that it has coins for the fees of all its open tabs. If its endpoint is more than 5 s behind the buyer's
+    endpoint, calls on a new tab raise `Busy`. A seller on several machines has one key on each, so the buyer may pay
+    another account than `Listing.account`.
+
+    The seller accepts no calls in the last quarter of a tab's remaining lifetime, but at most in the last hour. This
+    margin is at least `reserve_s`, plus 30 s for each other open tab of the process, which allows for full blocks. The
+    seller also reads the chain's time, and so detects an expiry within 35 s even if its own clock is behind.
+
+    The seller receives at least `Tab.paid`, and exactly that amount if `hire` raises nothing. It settles a tab in these
+    cases:
+
+    * The buyer leaves the block or is cancelled. The buyer waits up to 15 s for the acknowledgement.
+    * The tab is idle for ten minutes, or is about to expire. The seller first asks for payment.
+    * The seller stops. It waits up to 1.5 s for payments, and collects all paid tabs at once. It releases the rest only
+      if the collection is confirmed within 2.5 s. It has 5 s in all, or the node's `drain_s` if that is longer, and
+      settles the other tabs at its next start.
+    * The seller starts again. `hire` pays, closes the old tab, and opens a new tab, whose coins may be locked before
+      the old coins are released. If the buyer does not answer, the seller settles after a minute.
+
+    If `hire` fails while it opens a tab, the buyer's `Chain` cancels that transaction before its next one. The seller
+    watches for the transaction for an hour, and releases the coins if it runs. After that, the buyer must `reclaim`
+    them. If the buyer's account is a contract, its code runs at the seller's expense, so the seller tries the release
+    only once, with at most 100,000 gas. If that fails, the buyer must reclaim the coins too.
+
+    `compute` gives each provider a tab for at most `limit` divided by twice the number of providers, but at least for
+    one run. A provider that has spent its share gets a new tab. When the whole limit is allocated, the job closes the
+    unspent tabs and uses the released coins. The share of a dead provider stays locked.
+
     Args:
         chain: A client with the buyer's or the seller's key.
         address: The contract's address. The buyer and the seller must use the same address.
         folder: The folder in which the seller stores each tab and its newest signed total, so that it can still collect
             the money after a crash. The default is the path of the key file with ``.tabs`` appended. A buyer stores
-            nothing.
+            nothing. Several processes of a seller may share the folder. A settled tab stays there for 15 minutes, and
+            is settled again if a reorganization undoes the settlement.
         lasts_s: The time until a tab expires, which is the longest that the buyer's coins stay locked. It must be more
             than two minutes.
         reserve_s: The seller stops working on a tab at least this long before the tab expires, so that it has time to
             collect its money. Set it above the longest outage that the seller must survive. The seller refuses a tab
-            that would expire within this time.
+            that would expire within this time. Values below 120 count as 120.
         tick_wei: The value of one tick (the unit of prices) in wei. The buyer and the seller must use the same value.
 
     Raises:
