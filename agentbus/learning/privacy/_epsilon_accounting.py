@@ -5,6 +5,8 @@ times as likely with a participant as without it. An epsilon below 1 is strong, 
 participant is a whole learner for `noise`, and a single example for `noisy_gradients`.
 
 Needs the extra ``privacy``: ``pip install 'agentbus-network[privacy]'``.
+
+The coordinator records each new model in the account before it sends that model to the learners.
 """
 
 from __future__ import annotations

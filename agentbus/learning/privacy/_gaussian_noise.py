@@ -55,7 +55,8 @@ def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, lea
             gives no privacy.
         clip: the greatest Euclidean length of a learner's change, in units of the weights; above 0.
         seed: makes the noise repeatable, for tests; anyone who knows the seed can subtract the noise. Without a seed,
-            the noise comes from the operating system's cryptographically secure generator.
+            the noise comes from the operating system's cryptographically secure generator. The same applies to the
+            sampling of learners.
         learners: the number of learners to assume when averaging. The sum of the changes is divided by ``learners *
             sample``, where `sample` is the argument of `Federation`. The divisor does not depend on how many learners
             actually answer. The default is the number of learners in the first round. It is saved with the run, so that
