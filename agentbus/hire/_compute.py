@@ -391,7 +391,7 @@ class _JobRunner:
         if chunk.witnesses and (trap := chunk.result.trap):
             error = AllFailed(
                 f"the program fails on chunk {index}: {trap}. Two providers report this trap. Correct the program or "
-                "the chunk, or raise fuel or memory",
+                "the chunk, raise fuel or memory, or allow a refused call with fixed_clock or seeded_random",
                 failures={witness: HandlerFailed(trap, error_type="Trap") for witness in sorted(chunk.witnesses)},
             )
             error.retryable = False

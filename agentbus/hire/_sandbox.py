@@ -107,7 +107,7 @@ def run_wasm(
     The same input always gives the same output. The module has no arguments or environment variables, and NaNs are
     canonical. Threads, 64-bit memory, garbage collection and exceptions are switched off. A module may make 1,000 WASI
     calls, plus one for each 20,000 units of `fuel`, and then ends with the trap `out of fuel`. Too much output, an exit
-    status other than 0 and an unknown import are traps too. A trap names any refused WASI call, such as `random_get`.
+    status other than 0 and an unknown import are traps too. A trap names the last refused WASI call.
     Without a trap, standard error is discarded. The sandbox reserves more than 4 GiB of address space, so it raises
     `MemoryError` under a lower ``ulimit -v``.
 
