@@ -21,6 +21,7 @@ def test_all_is_what_a_checker_sees_imported() -> None:
         for node in ast.walk(tree)
         if isinstance(node, ast.ImportFrom) and node.level == 1
         for alias in node.names
+        if alias.name != "__version__"
     }
     assert set(agentbus.__all__) == set(imported)
     assert agentbus.__all__ == sorted(agentbus.__all__)

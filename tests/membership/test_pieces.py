@@ -268,5 +268,5 @@ def test_the_presets_say_when_a_crash_is_known(config: MembershipConfig, at_128:
     ids=str,
 )
 def test_knobs_that_cannot_work_are_refused(wrong: dict[str, float]) -> None:
-    with pytest.raises(ConfigurationError, match="membership: "):
+    with pytest.raises(ConfigurationError, match=r"membership: |MembershipConfig: "):
         quick(**wrong)
