@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,38 @@ from ..reference.errors import kinds
 
 DOCS = FOLDER.parent
 CELL = re.compile(r"(?<!\\)\|")
+CONSTANT = r"(?:\w+\.)*_?[A-Z][A-Z0-9_]+\b"
+ENUM_MEMBER = r"[A-Z][a-z]\w*\.[A-Z]"
+
+
+@pytest.fixture(scope="module")
+def generated() -> dict[str, str]:
+    return pages.everything()
+
+
+def rows(page: str) -> Iterator[dict[str, str]]:
+    """Yield each row of each table, with the column headings as keys."""
+    for table in re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE):
+        head, _, *body = ([cell.strip() for cell in CELL.split(line)[1:-1]] for line in table.splitlines())
+        yield from (dict(zip(head, row, strict=True)) for row in body)
+
+
+def test_no_table_has_an_empty_cell(generated: dict[str, str]) -> None:
+    every_row = [(name, row) for name, page in generated.items() for row in rows(page)]
+    assert len(every_row) > 1000
+    assert [(name, row) for name, row in every_row if not all(row.values())] == []
+
+
+def test_no_default_is_the_name_of_a_constant(generated: dict[str, str]) -> None:
+    in_column = re.compile(rf"`(?!{ENUM_MEMBER}){CONSTANT}`")
+    in_signature = re.compile(rf"[(\[ ]\w+=(?!{ENUM_MEMBER})[(\[-]?{CONSTANT}")
+    found: list[tuple[str, str]] = []
+    for name, page in generated.items():
+        signatures = re.findall(r"^(?:\| )?(`[^`]*\)`)(?: \||$)", page, re.MULTILINE)
+        found += [(name, signature) for signature in signatures if in_signature.search(signature)]
+        found += [(name, row["default"]) for row in rows(page) if in_column.fullmatch(row.get("default", ""))]
+    assert found == []
+    assert "bid_window_s=0.5" in generated["context.md"]
 
 
 def test_every_public_name_is_on_a_page() -> None:

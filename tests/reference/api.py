@@ -32,7 +32,9 @@ JOINED = frozenset({"Speaker"})
 INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")
 """Only agentbus itself can pass an argument of these types, so the reference omits such arguments."""
 STARS = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "**"}
-COLUMNS = ("type", "default", "unit", "allowed", "meaning")
+COLUMNS = ("type", "default", "meaning")
+CONSTANT = re.compile(r"(?<![\w'\"])_?[A-Z][A-Z0-9_]*\b")
+"""The name of a constant in the source of a default."""
 
 
 class Unclear(Exception):
@@ -173,20 +175,34 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
     if known and "parameters" in read and (wrong := sorted(explained.keys() - known.keys())):
         raise Unclear(f"{running.__module__}.{running.__qualname__} has no argument {', '.join(wrong)}")
     known = {name: parameter for name, parameter in known.items() if not _is_internal(parameter)}
-    rows = [
-        (
-            code(STARS.get(parameter.kind, "") + name),
-            code(_type(parameter.annotation)),
-            code(shown(made.get(name, parameter.default), name)),
-            unit(name),
-            allowed.get(name, ""),
-            text(explained.get(name, "")),
-        )
-        for name, parameter in known.items()
-    ]
-    if explained.keys() & known.keys():
-        return table(("field" if is_record else "argument", *COLUMNS), rows)
+    rows: list[tuple[str, ...]] = []
+    unexplained: list[str] = []
+    for name, parameter in known.items():
+        label, kind = STARS.get(parameter.kind, "") + name, _type(parameter.annotation) or "Any"
+        default = made.get(name, parameter.default)
+        limits = f"Allowed: {allowed[name]}." if name in allowed else ""
+        if meaning := text(explained.get(name, "")):
+            rows.append((code(label), code(kind), _default_cell(parameter, default), f"{meaning} {limits}"))
+        else:
+            value = "" if default is inspect.Parameter.empty else f" = {shown(default, name) or '...'}"
+            unexplained.append(code(f"{label}: {kind}{value}") + (f" ({allowed[name]})" if limits else ""))
+    if rows:
+        noun = "field" if is_record else "argument"
+        others = f"\n\nOther {noun}s: {', '.join(unexplained)}." if unexplained else ""
+        return table((noun, *COLUMNS), rows) + others
     return f"Fields: {', '.join(map(code, known))}." if is_record and known else ""
+
+
+def _default_cell(parameter: inspect.Parameter, default: Any) -> str:
+    """Return the default with its unit, or a word for an argument that has no default value to show."""
+    if parameter.kind in STARS:
+        return "none"
+    if default is inspect.Parameter.empty:
+        return "required"
+    if not (value := shown(default, parameter.name)):
+        return "a function" if callable(default) else "not set"
+    is_number = isinstance(default, int | float) and not isinstance(default, bool)
+    return f"{code(value)} {unit(parameter.name)}" if is_number else code(value)
 
 
 def _is_internal(parameter: inspect.Parameter) -> bool:
@@ -202,7 +218,7 @@ def _type(annotation: Any) -> str:
     return LATE.sub("", LIMITED.sub(r"\1", source))
 
 
-def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
+def signature(name: str, thing: griffe.Function, running: Any, *, short: bool = False) -> str:
     """How it is called. `short`: without the arguments that go by name."""
     parts: list[str] = []
     for parameter in thing.parameters:
@@ -216,7 +232,12 @@ def signature(name: str, thing: griffe.Function, *, short: bool = False) -> str:
                 parts.append("*")
         star = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
         word = star.get(parameter.kind, "") + parameter.name
-        parts.append(word if parameter.default is None or word.startswith("*") else f"{word}={parameter.default}")
+        if parameter.default is not None and not word.startswith("*"):
+            default = str(parameter.default)
+            if CONSTANT.search(default):
+                default = shown(parameters(running)[parameter.name].default, parameter.name) or "..."
+            word += f"={default}"
+        parts.append(word)
     on_class = thing.parent is not None and thing.labels & {"classmethod", "staticmethod"}
     return f"{_keywords(thing)}{f'{thing.parent.name}.' if on_class else ''}{name}({', '.join(parts)})"
 
@@ -265,7 +286,7 @@ def whole(thing: griffe.Object, running: Any, head: str) -> Iterator[str]:
         raise Unclear(f"{thing.path} has no docstring")
     explained = arguments(running, read)
     yield head
-    yield code(signature(thing.name, thing, short=bool(explained)))
+    yield code(signature(thing.name, thing, running, short=bool(explained)))
     yield text(read["text"])
     yield explained
     if returned := read.get("returns"):
@@ -273,7 +294,7 @@ def whole(thing: griffe.Object, running: Any, head: str) -> Iterator[str]:
     yield raises(read)
 
 
-def brief(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[str, str]]:
+def brief(thing: griffe.Class, running: type, hidden: tuple[str, ...] = ()) -> Iterator[tuple[str, str]]:
     """A class's methods, a line each."""
     for name, member in members(thing, hidden):
         if isinstance(member, griffe.Function):
@@ -283,7 +304,7 @@ def brief(thing: griffe.Class, hidden: tuple[str, ...] = ()) -> Iterator[tuple[s
             if returned := read.get("returns"):
                 parts.append("Returns: " + text(" ".join(item.description for item in returned)))
             parts += (f"Raises {_names(item.annotation)}: {text(item.description)}" for item in read.get("raises", ()))
-            yield code(signature(name, member)), "<br>".join(parts)
+            yield code(signature(name, member, getattr(running, name))), "<br>".join(filter(None, parts))
 
 
 def of_class(
@@ -299,16 +320,17 @@ def of_class(
     yield arguments(running, read)
     yield raises(read)
     own = read.get("attributes", ()) if "parameters" in read or not dataclasses.is_dataclass(running) else ()
-    rows = [(code(name), "", text(said)) for name, said in described(own).items() if not hasattr(running, "_fields")]
+    rows = [(code(name), text(said)) for name, said in described(own).items() if not hasattr(running, "_fields")]
     for name, member in members(thing, hidden):
         if not isinstance(member, griffe.Function):
-            rows.append((code(name), code(_type(str(member.annotation or ""))), text(sections(member)["text"])))
-    yield table(("attribute", "type", "meaning"), rows) if rows else ""
+            kind = _type(str(member.annotation or ""))
+            rows.append((code(f"{name}: {kind}" if kind else name), text(sections(member)["text"])))
+    yield table(("attribute", "meaning"), rows)
     if full:
         for name, member in members(thing, hidden):
             if isinstance(member, griffe.Function):
                 yield from whole(member, getattr(running, name), f"{level}# `{name}`")
-    elif methods := list(brief(thing, hidden)):
+    elif methods := list(brief(thing, running, hidden)):
         yield table(("method", "what it does"), methods)
 
 

@@ -27,7 +27,25 @@ A `TIME` is a number of seconds, or a number with a unit, such as `500ms`, `30s`
 | 1 | failure |
 | 2 | usage error |
 | 130 | interrupted by Ctrl-C |
-| 141 | the output pipe was closed |"""
+| 141 | the output pipe was closed |
+
+Results go to standard output, and everything else goes to standard error. An error is one line of the form
+`error: TYPE: cause and remedy`, where `TYPE` is a class from `agentbus.errors`. With `--json`, an error is an object
+with the keys `error`, `text` and `retryable`.
+
+Names and messages come from other machines, and may contain characters that would manipulate your terminal. The
+commands therefore escape them in all output, including logs and tracebacks. The only exception is
+`agentbus content get -o -`, which writes a file's bytes.
+
+* Control characters, and characters that change the direction of text, appear as `\\x1b` or `\\u202e`. Spaces, hyphens
+  and emoji are unchanged.
+* JSON output is always valid, and preserves the original text with JSON's own escapes. Numbers that are not finite are
+  the strings `"NaN"`, `"Infinity"` and `"-Infinity"`.
+* A listed name that contains escapes is quoted for bash and zsh, as in `$'two\\nlines.txt'`. Paste it with the `$` and
+  the quotes. Other names are not quoted, even if they contain spaces.
+* If an error suggests a command, its arguments are already quoted for the shell.
+
+`call` and `load` read at most 256 MiB of input. `detect` reads any number of lines of up to 16,777,216 characters."""
 DEFAULT = re.compile(r"\s*\(default:? ([^()]*)\)")
 """How help texts say a default."""
 USUAL = {"help", "json", "debug"}
@@ -56,17 +74,20 @@ def spelled(action: argparse.Action) -> str:
 
 
 def default(action: argparse.Action) -> str:
-    """What holds when the argument is not given; nothing where that goes without saying."""
+    """What holds when the argument is not given."""
     if told := DEFAULT.search(action.help or ""):
         return text(told[1])
-    usual = action.default in (None, False, "", argparse.SUPPRESS) or action.default in ([], ())
-    return "" if usual or action.nargs == 0 else code(str(action.default))
+    if action.nargs == 0:
+        return "off"
+    if action.required and action.nargs != "*":
+        return "required"
+    unset = action.default is False or action.default in (None, "", argparse.SUPPRESS, [], ())
+    return "not set" if unset else code(str(action.default))
 
 
 def meaning(action: argparse.Action) -> str:
     """The help text, without the default."""
-    said = text(DEFAULT.sub("", action.help or "").replace("%%", "%"))
-    return f"{said}; required" if action.required and action.option_strings else said
+    return text(DEFAULT.sub("", action.help or "").replace("%%", "%"))
 
 
 def rows_of(made: argparse.ArgumentParser) -> list[tuple[str, str, str]]:

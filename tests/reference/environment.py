@@ -68,7 +68,7 @@ VARIABLES = {
     "OTEL_EXPORTER_OTLP_PROTOCOL": ("`http/protobuf`", "Traces are always exported over HTTP. `grpc` logs a warning."),
     "OTEL_TRACES_EXPORTER": ("`otlp`", "With `none`, `run` and `agentbus run` record no traces."),
     "XDG_STATE_HOME": ("`~/.local/state`", "The parent of the default `AGENTBUS_HOME`."),
-    "PATH": ("", "The search path for `nats-server` and `protoc`."),
+    "PATH": ("set by the system", "The search path for `nats-server` and `protoc`."),
 }
 """Name: default and meaning."""
 INTRO = """\

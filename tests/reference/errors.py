@@ -22,7 +22,8 @@ INTRO = """\
 All errors are in `agentbus.errors` and derive from `AgentBusError`.
 
 * **code** is the HTTP-like status that a plain NATS client receives in `Nats-Service-Error-Code`.
-* **retry** is the value of `error.retryable`, which is true if the same call may succeed later.
+* **retry** is the value of `error.retryable`, which is true if the same call may succeed later. Your own error
+  classes can set `retryable` as a class attribute.
 
 A handler's error keeps its type on the way to the caller if it is, or derives from, one of these classes: {travelling}.
 Every other exception arrives as `HandlerFailed`, with its name in `error_type` and its text in `text`.

@@ -27,8 +27,9 @@ def code(content: str) -> str:
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table without the columns that are empty in every row."""
+    """A table, or an empty string if there are no rows."""
     lines = [[cell(content) for content in row] for row in rows]
-    kept = [place for place in range(len(head)) if any(line[place] for line in lines)]
-    shown = [[head[place] for place in kept], ["---"] * len(kept), *([line[place] for place in kept] for line in lines)]
+    if not lines:
+        return ""
+    shown = [head, ["---"] * len(head), *lines]
     return "\n".join(f"| {' | '.join(line)} |" for line in shown).replace("| --- ", "|---").replace("--- |", "---|")

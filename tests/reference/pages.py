@@ -42,7 +42,7 @@ class Page:
         yield f"# {self.title}"
         yield self.intro or paragraph(self.names[0])
         messages: list[str] = []
-        constants: list[str] = []
+        constants: list[tuple[str, str]] = []
         for place, (module, name) in self.listed():
             if not name:
                 if place:
@@ -53,17 +53,17 @@ class Page:
             descriptor = getattr(thing, "DESCRIPTOR", None)
             if file := getattr(descriptor, "file", None):
                 parts = getattr(descriptor, "fields", None) or getattr(descriptor, "values", ())
-                said = ", ".join(code(part.name) for part in parts)
+                said = ", ".join(code(part.name) for part in parts) or "none"
                 messages.append(f"| {code(name)} | {said} | `protos/{file.name}` |")
                 continue
             if isinstance(thing, str | int | float):
-                constants.append(f"| {code(name)} | {code(repr(thing))} | {said_of(module, name)} |")
+                constants.append((code(f"{name} = {thing!r}"), said_of(module, name)))
                 continue
             blocks = list(of(module, name, "###" if place else "##", full=name in WHOLE, hidden=HIDDEN.get(name, ())))
             yield from (f"## {TITLES[name]}", *blocks[1:]) if name in TITLES else blocks
         if constants:
             yield "## Constants"
-            yield "\n".join(("| name | value | meaning |", "|---|---|---|", *constants))
+            yield "\n".join(f"* {constant}: {said}" if said else f"* {constant}" for constant, said in constants)
         if messages:
             yield "## Protobuf messages"
             yield "\n".join(("| type | fields or values | defined in |", "|---|---|---|", *messages))

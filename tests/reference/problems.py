@@ -61,9 +61,9 @@ def page() -> Iterator[str]:
         (
             code(kind),
             each.condition + " You can dismiss it." * each.dismissible,
-            f"{each.for_s:g} s" if each.for_s else "",
+            f"{each.for_s:g} s" if each.for_s else "none",
             each.remedy,
-            code(each.alert) if each.alert else "",
+            code(each.alert) if each.alert else "none",
         )
         for kind, each in DEFINITIONS.items()
     ]
@@ -72,6 +72,7 @@ def page() -> Iterator[str]:
     yield "These rules read the metrics of single nodes, or Prometheus's own metric `up`."
     rules = [rule for each in DEFINITIONS.values() for rule in each.node_rules]
     rows = [
-        (code(rule.alert), code(rule.expression), f"{rule.for_s // 60} min" if rule.for_s else "") for rule in rules
+        (code(rule.alert), code(rule.expression), f"{rule.for_s // 60} min" if rule.for_s else "0 min")
+        for rule in rules
     ]
     yield table(("alert", "expression", "for"), rows)
