@@ -39,6 +39,10 @@ def short_pauses(clock: Callable[[], float] = time.thread_time) -> Generator[Non
     The block has no effect if the garbage collector is disabled. When the block ends, the collector's thresholds are
     restored and all objects are unfrozen, including any that the program froze itself.
 
+    A collection counts as slow if it takes 5 ms or more. A long pause still occurs right after the start, and each time
+    the memory in use has doubled, because all objects are then scanned again. If a program creates many reference
+    cycles, its memory use can double before they are freed.
+
     Args:
         clock: A function that returns the CPU time of the current thread in seconds.
     """

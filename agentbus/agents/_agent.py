@@ -27,6 +27,9 @@ T = TypeVar("T")
 class Agent:
     """The base class of all agents. It has no ``__init__``, so subclasses need not call ``super().__init__()``.
 
+    A subclass that overrides a behavior must repeat its decorator. To remove an inherited behavior without a warning,
+    set its name to None in the subclass.
+
     Attributes:
         behaviors: the behaviors of the class, collected from its decorators.
         supervision: what happens when a behavior fails. Override it in your class.

@@ -294,6 +294,23 @@ def cooperative(
     Mark a second method with ``@name.cost``, where ``name`` is the name of the first method. The second method returns
     the cost of a job, or None if the agent cannot do the job. `cooperative` is the same as `hybrid` with ``weight=0``.
 
+    The following rules apply to all three policies:
+
+    * A negative, infinite or NaN cost appears as `InvalidBid` in the buyer's `refusals`.
+    * An agent does not bid for its own jobs, or for the jobs of a buyer with the same name on another node.
+    * You can also call the behavior with `request`, which skips the bidding. `Context.contract` is then None.
+    * The behavior's backlog is added to each cost. The backlog is the total cost of its unfinished jobs, divided by its
+      `concurrency`. With `concurrency=2`, unfinished jobs that cost 4 and 6 add 5. Jobs that the agent is trying to
+      subcontract are not included.
+    * An agent can win more jobs than it can run at once. It calculates the cost of a job again if that job has to wait.
+      If the agent can no longer do the job, it refuses, and the next best bidder gets the job.
+    * If a waiting job has become more expensive, the agent tries once to subcontract it to the other bidders, and
+      otherwise does the job itself. It pays at most the new cost. A competitive or hybrid agent also pays no more than
+      its own payment. The buyer never pays more than the agreed price. A job is never subcontracted twice, after it has
+      started, or if its reply is streamed.
+    * The behavior stores each bid with the job's message until the buyer has decided, up to 4,096 bids and 64 MiB.
+      Beyond that, it discards its oldest bids, and refuses the job if a discarded bid wins.
+
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.

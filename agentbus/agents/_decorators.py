@@ -83,6 +83,37 @@ def on(
 ) -> Callable[[Hear[A, T]], Hear[A, T]]:
     """Marks a method that receives events: ``async def name(self, message, ctx)``.
 
+    A durable behavior has these further properties:
+
+    * In a realm with identities, a signature sometimes cannot be accepted yet, because a clock is behind, a signing key
+      is new, or the sender is graylisted. The check is then repeated for up to a day, and these checks do not count as
+      attempts.
+    * agentbus counts the attempts itself, and stores the count on the broker. It does not use JetStream's delivery
+      limit, which would silently stop delivering an event that crashes the process every time, without making it a dead
+      letter. By default, no count is stored for an event that succeeds at once. With `max_deliver`, the first attempt
+      is stored too, which costs one more stored message per event.
+    * A broker restart does not use up an attempt. With `max_deliver`, an attempt counts even if a shutdown or a restart
+      of the agent interrupts it.
+    * Give a slow handler a small `mailbox`, so that the other behaviors with the same `durable` name get a share of the
+      events.
+    * If a full stream drops events that the node has seen waiting, or drops events while one subscriber's waiting
+      events fill the whole stream, the node logs an error. It counts the events in the behavior's counter `lost` in
+      `Node.statistics`, but more may have been lost. The broker does not record who was waiting for a dropped event. If
+      the node cannot determine this, for example because the subscriber was not running, it logs `durable events may
+      have been dropped before they were handled`, and `lost` stays unchanged.
+    * By default, nats-server allows 1,000 consumers on a stream. Each durable behavior uses two, so a realm can have
+      500. To allow more, raise `max_consumers` of the stream `agentbus_REALM_log`.
+
+    Two behaviors of one agent can interleave at each `await`. Even without an `await`, a behavior that has been busy
+    for 2 ms lets other tasks run before it continues with its remaining events.
+
+    A node opens one NATS subscription per subject, even if several of its agents subscribe. Each member of a queue
+    group has its own subscription, because the broker divides the events among subscriptions. A stopping node
+    unsubscribes its agents one by one, so a live event can reach only some of them.
+
+    Dropped live events are logged at most once a second, and the counts in these entries add up to the total. A node
+    that stops logs how many events each behavior has dropped.
+
     Args:
         kind: the protobuf type of the events.
         topic: a topic pattern. The default matches every event, with or without a topic. A topic consists of tokens
@@ -201,6 +232,32 @@ def rpc(
     If the method is a generator, its reply is streamed, and each message that it yields is one chunk of the reply.
     Callers that use `stream` receive each chunk as soon as it is yielded.
 
+    If a request waits in the mailbox for 5 s, the node logs a warning, at most once a minute for each behavior.
+
+    A stream stays open if its caller stops reading without leaving the `async with` block, for example because a web
+    framework has abandoned a generator. The node logs a warning after 30 s, and ends the reply after `unread_s`. Both
+    timers restart whenever the caller reads a chunk, and neither applies to a durable turn.
+
+    Each agent name and each behavior has its own keys. With `key_scope="realm"`, the node holds a lease for each key
+    that is in use:
+
+    * The agent fails to start without JetStream, or without the permission to write to the bucket `checkpoints`, which
+      holds the leases.
+    * Keys must be strings, bytes, numbers, UUIDs, dates, times, enums, None, or tuples of these.
+    * Waiting for a lease counts as time in the queue, so it does not use up the handler's default 5 s. A waiting
+      request does not count against `concurrency`. It can expire if it has a short `timeout_s`.
+    * Each node handles the requests for a key in arrival order, but there is no order between nodes. A node with many
+      requests for one key releases the lease after each second of work.
+    * A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s. A node
+      that cannot renew its lease cancels the handler after 11 s, and the caller gets `Busy`.
+    * If the bucket is full, or does not respond for 30 s, the waiting requests get `Busy`.
+    * Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
+      afterwards.
+    * A behavior holds or waits for at most `concurrency` + 256 leases at once. A request that needs another lease waits
+      until the behavior is done with one of them.
+
+    The warning about `key` without `key_scope` may not appear if both nodes start at the same moment.
+
     Args:
         request: the protobuf type of the request.
         reply: the protobuf type of the reply, or of its chunks.
@@ -298,6 +355,9 @@ def rpc(
 def every(period_s: float, *, jitter: float = 0.0, immediately: bool = False) -> Callable[[Tick[A]], Tick[A]]:
     """Marks a method that runs periodically: ``async def name(self, ctx)``.
 
+    A run has no time limit, but a warning is logged once if it takes longer than both ten periods and 1 s. Runs that
+    were missed in that time are not made up. A `jitter` of 0.1 keeps a thousand agents from all running at once.
+
     Args:
         period_s: the seconds between two runs of the method. A slow run delays the next run, so runs never pile up.
         jitter: how much the time of each run varies at random, as a fraction of the period from 0 to 1. This is the
@@ -351,6 +411,14 @@ def lifespan(function: S) -> S:
     A method without `yield` runs as a background task, such as the agent's main loop or a web server. Declare it as
     ``async def name(self, ctx) -> None``. The task is cancelled when the agent stops. If the method returns, the node
     stops.
+
+    The node logs a warning when such a method returns, because the usual cause is a forgotten `yield`. The task is
+    cancelled before `@on_stop` runs.
+
+    If you run an asyncio server, start it before a `yield`. After the `yield`, close the server and await its response
+    tasks yourself, because `server.wait_closed()` does not wait for open responses in Python 3.11 or with uvloop. You
+    can instead call `await server.serve_forever()` in a method without `yield`, but open responses are then cut off
+    when the node stops.
 
     Raises:
         DefinitionError: the method is invalid.

@@ -72,6 +72,35 @@ class DelegationMixin(Sender):
     ) -> Deal[R]:
         """Offers a job, awards it to the best bid, and returns the `Deal`: the result, the winners and the price.
 
+        This is the FIPA Contract Net Interaction Protocol (SC00029H). A job with n bidders takes n + 4 messages, and up
+        to two more for each winner that fails. The buyer knows a bidder that has replied to an earlier call for
+        proposals, or that is listed in `Context.peers`. The award goes to the node that made the bid, where the job
+        waits in the behavior's mailbox like a request. The other bidders learn that the job is closed, and its price,
+        only when it is done, because one of them may have to replace the winner. Cancelling the call cancels the
+        winner's handler.
+
+        A node sends heartbeats while a job waits, runs or is subcontracted, so the buyer needs no membership to notice
+        a dead winner. With membership, a winner that is declared dead is replaced within half a second. With
+        `patience_s=math.inf`, a handler that waits forever on a healthy node keeps the job until the deadline.
+
+        If several nodes host a bidder with the same name, each copy makes its own bid. An award or a cancellation
+        reaches only the copy that won, and a busy copy can subcontract to another copy. Award rules, `Winner.agent`,
+        `refusals` and `failures` show only the name, so a name can be both a winner and a key of `refusals`. An entry
+        has the error of the last copy that refused or failed. `lowest_bids` can choose several copies of one agent, and
+        one copy can set another copy's price under `second_price`. Different winners are therefore not necessarily
+        different owners.
+
+        If the buyer's node runs self-healing, a bid from an agent with a reduced weight `w`, such as 0.25 on probation,
+        competes with probability `w`. Otherwise it is ranked after all competing bids, and does not affect their price.
+        The buyer does not wait for the bid of a quarantined agent, and discards it. A winner that is quarantined during
+        its work is replaced within half a second, and its result is discarded. A quarantined agent refuses all jobs
+        once its own node knows of the quarantine. `agentbus why` shows these decisions as `ranked last` and
+        `discarded`.
+
+        To report a wrong result, pass `Winner.peer` to `Context.accuse`. For a subcontracted job, `peer` is the
+        subcontractor that the winner has named, so that an honest winner is not accused. The buyer cannot verify that
+        name.
+
         Args:
             job: a message that describes the job. Agents bid for it if they have a `@cooperative`, `@competitive` or
                 `@hybrid` method for the message's type.

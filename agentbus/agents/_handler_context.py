@@ -74,6 +74,9 @@ class Context(Speaker):
     chain.
 
     A plain NATS client is a program that sends messages to the broker without using agentbus.
+
+    Context variables do not carry over from one message to the next. When a handler starts, all `ContextVar`s and the
+    precision of `decimal` have the values that they had when the node started.
     """
 
     __slots__ = ("_attempt", "_host", "_inbound", "_index", "_trace")
@@ -378,6 +381,22 @@ class Context(Speaker):
 
         If the handler uses ``@rpc(key=...)``, other requests with the same key wait until the function has ended. An
         agent that is stopping also waits for the function before it closes its resources.
+
+        A running function counts against `work_limit` even after its handler was cancelled or its agent was restarted.
+        An agent that stops or restarts logs a warning about running functions, and waits for them twice: before
+        `@on_stop`, and before it closes the lifespans. Each wait lasts at most 5 s, or the node's `drain_s` if that is
+        longer. The node then logs an error, and closes the resources anyway.
+
+        In a thread, the function gets a copy of the handler's `ContextVar`s, and its exceptions arrive unchanged. It
+        can report progress with `asyncio.run(ctx.publish(...))`, which does not work in a process or a simulation. In a
+        simulation, the function is called directly.
+
+        With `process=True`, the first call starts a process, which later calls reuse. The handler's `ContextVar`s are
+        not available, and cancellation raises `SystemExit` in the function. Log entries are forwarded to the `logging`
+        handlers and structlog processors of the node's process. Exceptions keep their type, message, attributes and
+        cause, and a note contains the traceback. A value in an exception or a log entry that cannot be pickled is
+        replaced by its `repr`. An exception whose class is defined inside a function arrives as its nearest importable
+        base class.
 
         Args:
             function: the function to run. For a generator function, `work` returns a list of the yielded values.

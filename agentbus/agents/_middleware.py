@@ -83,6 +83,8 @@ BEGUN = "answer_has_begun"
 def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_s: float = 5.0) -> Middleware:
     """Calls the handler again after a retryable error, using exponential backoff with full jitter.
 
+    The handler of a streaming reply is not called again once its first chunk has been sent.
+
     Args:
         attempts: the total number of calls, at least 1.
         first_s: the upper limit of the first delay in seconds. Each delay is a random time up to the current limit.
@@ -115,6 +117,9 @@ def limit(rate: float, *, burst: int = 1) -> Middleware:
     """Limits a behavior to `rate` messages per second, using a token bucket of size `burst`.
 
     Messages that exceed the limit fail with `Busy`.
+
+    All senders share the bucket, and a message is checked only when it leaves the mailbox. For a limit per sender, see
+    `Rate`.
     """
     _positive("limit", rate)
     if burst < 1:

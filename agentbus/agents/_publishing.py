@@ -145,6 +145,41 @@ class PublishMixin(Sender):
     ) -> Stored | None:
         """Publishes an event.
 
+        Always await the call. A live event is sent even without the `await`, but you then do not see errors, and your
+        code does not pause when the connection is congested.
+
+        Live events with the same type and topic that are published in one loop iteration share a frame of up to 64 KiB,
+        because a frame costs more than an event. In a queue group, a frame goes to one node, which divides the events
+        among its members. After 16 consecutive iterations with an event, the node also collects the events of different
+        iterations for up to a millisecond. It sends them earlier if an iteration passes without an event, or if it
+        sends a request or a reply. Collected events wait while your code blocks the event loop.
+
+        When the connection breaks, `Node.statistics().unconfirmed` and the logged warning give the number of messages
+        that may not have reached the broker. This can be too high, because it counts all messages, including requests
+        and replies, since the last answered ping, and the node sends at most 20 pings per second. It omits events that
+        are lost because the broker dies before forwarding them, or because a subscriber is reconnecting.
+
+        A durable `publish` retries during a broker restart until its deadline, with the same message id. The broker
+        recognizes such a duplicate only within `StreamLimits.duplicate_window_s`. For throughput, publish concurrently,
+        for example with `asyncio.gather`. The broker then confirms a whole batch at once, which saves a third of the
+        CPU time. It confirms each event separately on a node with an identity but without batch signatures, and most
+        events separately if several nodes publish at the same moment.
+
+        If a node publishes a live event but has only a durable subscriber for it, or the reverse, and the broker
+        reports no other receiver, the node logs a warning a second later, once for each type. There is no warning if
+        the subscriber is on another node, or if the node publishes the type in both ways. For a durable event, there is
+        also none if another node has a consumer on the stream, or if the realm has sites.
+
+        A live message above the broker's size limit goes into the sender's content store, from which the receiver
+        fetches it. Only later messages from the same sender on the same subject wait for the transfer, and a stopping
+        node waits for its transfers. If the transfer fails, a request fails with an error, and an event is lost, logged
+        and counted. In a realm with identities, only the addressee can fetch a message that was sent to one agent.
+
+        The content of a large durable event is stored in a separate stream before the call returns. That stream may
+        grow to four times the size of the event stream, 1 GiB by default, and drops nothing when it is full. The
+        content is deleted an hour after the event expires, or soon after a full stream drops the event. In a realm with
+        identities, it is deleted only when it expires. Dead letters keep their content.
+
         Args:
             message: any protobuf message.
             topic: a label that consists of tokens joined by dots, such as ``kitchen.window``. Subscribers select topics

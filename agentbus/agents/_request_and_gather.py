@@ -78,6 +78,20 @@ class RequestMixin(Sender):
         Call it as ``request(message, ReplyType)`` or ``request(Agent.method, message)``. If the caller is cancelled,
         the agent's handler is cancelled too.
 
+        Deadlines are rounded up to a multiple of 1/256 s, so they can expire about 4 ms late. The receiving node counts
+        the time limit from the request's arrival, so network latency extends the handler's deadline.
+
+        A cancelled request that is still in a mailbox is not started. If the caller's process is killed, the handler is
+        cancelled after about three seconds. If membership reports that the agent has failed, the request fails without
+        waiting for missing heartbeats.
+
+        Without `to`, or if several processes host the agent, only the first heartbeat shows which process received the
+        request. That heartbeat is sent within 50 ms. If the process dies before then, the request may fail only at its
+        deadline. If the call is cancelled before then, the handler may still start.
+
+        If `to` is misspelt and the node knows a similar name, the `NoResponders` error suggests that name. Pyright
+        infers the type of the reply. mypy needs `types-protobuf` for this.
+
         Args:
             what: the request message, or an `@rpc` method of the agent's class.
             reply: the type of the reply. If `what` is a method, pass the request message here instead.
@@ -163,6 +177,9 @@ class RequestMixin(Sender):
         The call ends as soon as `at_most` agents have replied, every agent in `to` has replied or failed, or
         `timeout_s` has passed. If replies and errors together reach `at_most`, the call waits up to half a second for
         more replies, and then ends. If the caller is cancelled, the agents' handlers are cancelled too.
+
+        Without `timeout_s`, time in an agent's queue extends the wait. After 3 s in the queue, for example, the call
+        waits for up to 8 s in total.
 
         Args:
             what: as for `request`.

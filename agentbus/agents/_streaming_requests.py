@@ -71,6 +71,9 @@ class StreamMixin(DelegationMixin):
         the agent's work. A reply that is not streamed arrives as one chunk. While the agent works, its node sends
         heartbeats automatically. The reply fails if no heartbeat arrives for three seconds.
 
+        With `award`, the argument `deadline_s` limits the wait for the first chunk. Its default is `timeout_s`, or else
+        5 s.
+
         Args:
             what: as for `request`.
             reply: as for `request`. It is the type of the chunks.
@@ -131,6 +134,9 @@ class StreamMixin(DelegationMixin):
 
         Read them with ``async for sender, part in answers``. Chunks are returned in arrival order. Leaving the block
         cancels the agents' work.
+
+        Without `to`, the call cannot know how many agents will reply. It therefore takes at least five seconds, even if
+        all agents have finished.
 
         Args:
             what: as for `request`.

@@ -47,6 +47,24 @@ Decision = Resume | Restart | Stop | Escalate
 class Supervision:
     """The policy for handling an agent's failures. An agent without a `Supervision` keeps running after a failure.
 
+    Each kind of failure has its own result:
+
+    * After an exception in a handler, the caller receives `HandlerFailed`, or a durable event is retried. After an
+      exception in an `@every` method, that run is lost. In all these cases, `on_failure` then applies.
+    * An error of `agentbus.errors` goes to the caller, and does not restart the agent. In a `@lifespan` without
+      `yield`, such an error restarts only that method, after a pause.
+    * An exception in `@on_start`, or in a `@lifespan` with a `yield`, restarts the agent regardless of `on_failure`.
+      This includes an `ExceptionGroup`, and any failure during a restart.
+    * Any other exception in a `@lifespan` without `yield` restarts the agent. With `on_failure="resume"`, only that
+      method is restarted, and `max_restarts` and `then` apply to these restarts.
+
+    Each failure is counted in `Node.statistics`, logged, and published as an event `agentbus.wire.v1.AgentFailed` with
+    the agent's name as its topic. Repeated exceptions of one type are logged and published at most once a second.
+
+    A restarted agent remains the same Python object, so code that holds a reference to it sees the new attributes. The
+    agent keeps its mailboxes and subscriptions. If an agent is stopped permanently, its `@on_stop` runs only when you
+    remove the agent or the node stops. `start_s` also covers the opening of the lifespans.
+
     Attributes:
         max_restarts: the number of restarts that are allowed in any period of `within_s` seconds.
         within_s: the length of the period in which restarts are counted, in seconds.

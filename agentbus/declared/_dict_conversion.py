@@ -40,6 +40,11 @@ def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> 
     None stays unset. String fields also take a `UUID`, a `Decimal` and a `date`. Time fields take a `datetime`, or a
     string with a time zone. A `datetime` without a time zone is treated as UTC.
 
+    String fields also take a path or a URL. Number fields take a `Decimal` or a string such as `"7"`, but an `int`
+    field refuses fractions. A `bool` field takes 0 and 1, as SQLite and MySQL return them. A `bytes` field takes bytes
+    or a base64 string, and an enum field takes a member, its name or its number. A message field takes a message, a
+    dictionary, a pydantic model or a dataclass.
+
     Args:
         kind: the message class, either declared in Python or generated from a ``.proto`` file.
         value: the values of the fields.

@@ -76,6 +76,27 @@ else:
         The class statement creates a protobuf class, ``climate.Reading`` here. Always pass `package`. Without it, the
         name of the Python file is used as the package, so moving the class to another file renames the type. A warning
         is logged when a type without an explicit `package` is first used over NATS.
+
+        Names may contain only ASCII letters, digits and `_`. You can execute the same declaration twice, as in a
+        notebook, where the default package is `notebook`. A second declaration that has the same full name but
+        describes a different message raises `DefinitionError`.
+
+        An optional field that is not set reads as None. An enum field reads as the enum's member, or as a plain `int`
+        if the received number matches no member. The elements of a list of enums are always plain `int` values.
+
+        If a field keeps its name but changes its type, messages that were stored with the old type are read as follows.
+        Parsing fails with a `SchemaMismatch` that names the field. Classes that are generated from `.proto` files have
+        no such checks.
+
+        * Between `int` and `float`, the value is converted if the conversion is exact. Otherwise parsing fails.
+        * Between a number and a string, a message or a time, parsing fails. It also fails from a list of numbers to one
+          number.
+        * From one message type to another, the fields that have the same name in both types are read. If no field
+          matches, a warning is logged.
+        * Among `int`, `bool` and enums, between `str` and `bytes`, and from `X` to `list[X]`, protobuf reads the value
+          as the new type.
+        * Between `list[int]` and `list[float]`, and from `str` to a list of numbers, the change cannot be detected, and
+          the values may be wrong.
         """
 
 

@@ -1,4 +1,19 @@
-"""Run a series of load tests to find the highest rate that meets a latency limit."""
+"""Run a series of load tests to find the highest rate that meets a latency limit.
+
+1. The search sends as fast as possible for a second. The first test runs at three quarters of that throughput. Events
+   can be sent faster than they are handled, so for events the search instead tries 10, 100 and 1,000 per second, until
+   the agents fall behind.
+2. If the first rate misses the limit, the search sends a few messages one at a time. If each of them is too slow as
+   well, the search ends, because neither a lower rate nor more agents can help.
+3. The search raises the rate until the limit is missed, and then bisects to within 5%.
+4. A test of p90 sends at least 100 messages, a test of p99 1,000, and a test of p99.9 10,000, so that ten messages can
+   be late. With slow agents, a search therefore takes minutes. A test ends early once it cannot meet the limit.
+5. A rate counts as too high only after three failed tests. A failed test is discarded if other work on the machine
+   delayed the generator, up to ten times in one search. The result shows how many tests met the limit, and how many
+   were discarded.
+6. Before each test, the search waits until the agents have finished the previous messages. It stops if the agents or
+   the broker are unreachable for the timeout, or if events are still queued after 30 s.
+"""
 
 from __future__ import annotations
 

@@ -64,6 +64,29 @@ DRAIN_S = 5.0
 class Node(Speaker):
     """Hosts agents on one connection to a realm. Use it with ``async with``, or call `start` and `stop`.
 
+    Other threads and event loops may call a node's methods. The calls run in the node's own event loop, and raise
+    `Closed` after that loop has ended.
+
+    In a notebook, use `await node.start()`, and call `await node.stop()` before you run the cell again. Otherwise you
+    get a warning that the agent is still running. Run `agentbus call` in a separate terminal, because in a cell it
+    blocks the event loop, so that the agent cannot reply.
+
+    A node logs to the loggers `agentbus` and `agentbus.nats` of `logging`, or to structlog if the program has
+    configured it. It adds no log handler and prints nothing. A stopping node logs the name of any handler that ignores
+    its cancellation.
+
+    A node needs nats-server 2.14 or newer. Durable events and storage need JetStream. Without identities, anyone who
+    can reach the broker can act as any agent. With `tls://`, credentials are sent only over TLS. For a `.creds` file,
+    an NKEY or a client certificate, pass a `NatsTransport` as `transport`. A node cannot connect over a WebSocket. Its
+    URL must list all servers of a cluster, because it does not discover further servers. If a server announces its
+    shutdown (lame-duck mode), the node stays connected until that server closes the connection. After a reconnection,
+    the node restores its subscriptions before it reports that it is connected.
+
+    The embedded server needs Unix, and macOS and Windows are not tested. It gets a new password at each start, and its
+    data stays in `AGENTBUS_HOME` until you delete it. If it hangs, the node reports this but does not restart it. A
+    watchdog process stops the server when its last client has exited. On systems other than Linux, killing the watchdog
+    leaves the server running until a program next starts the embedded server.
+
     Args:
         url: a ``nats://``, ``tls://``, ``memory://`` or ``embedded://`` URL. The default is ``AGENTBUS_URL`` from the
             environment, or else the embedded nats-server.
@@ -328,6 +351,9 @@ class Node(Speaker):
 
     async def run(self) -> None:
         """Waits for SIGTERM, SIGINT or `stop`, then stops the node and returns.
+
+        A signal stops all nodes of the process. If your program has installed its own handler for the signal, that
+        handler is called too, so a web server in the same process also stops.
 
         Raises:
             AgentStopped: an agent was stopped permanently after failures, and either its `Supervision` has

@@ -24,6 +24,9 @@ class Watch:
     """The changes of the keys that match a pattern. Create it with `Bucket.watch`.
 
     It is an async context manager, and an async iterator that never ends.
+
+    A watch buffers up to 4,096 changes. It does not report values that have expired (`ttl_s`) or were purged, so delete
+    a value explicitly if watchers must notice.
     """
 
     def __init__(

@@ -46,6 +46,20 @@ LOOK_S = 1.0
 class Bucket:
     """A key-value `Store` whose data is kept in a stream, an ordered log on the broker. Create it with `Bucket.open`.
 
+    The stream has the layout of a NATS key-value bucket, so other clients can read it, as in `nats kv get REALM_NAME
+    KEY`. A revision is a sequence number of the stream, so it can serve as a fencing token. Unlike a stream of events,
+    a full bucket does not drop its oldest message, because that message could be the current value of a key.
+
+    If you pass `ttl_s` to a write, the server deletes the value after that many seconds. The deletion can be late, so
+    use it only to clean up. If `history` is above 1 and a key's newest value expires, the previous value becomes
+    current again.
+
+    If `replicas` exceeds the number of servers, `open` fails only after its timeout, because a cluster that is still
+    starting also reports too few servers.
+
+    To maintain your own append-only log instead, use the methods `ensure_stream`, `store`, `store_all`, `last`,
+    `after`, `subjects`, `follow` and `purge` of `Context.transport`.
+
     Attributes:
         name: The bucket name, prefixed with the realm.
         stream: The name of the stream, which is ``KV_`` followed by `name`.

@@ -34,6 +34,8 @@ _CLUSTER = "cluster: "
 class RealmCluster(Cluster):
     """All servers of a realm, running on this machine. Use it as an async context manager to start and stop them.
 
+    `elect` is not available, so choose the groups of a partition from the result of `leader`.
+
     Args:
         realm: The realm's folder. Its subfolder ``offline/`` is not needed, and may be absent. The
             realm's server URLs must be loopback addresses. This is the case if you created the realm with

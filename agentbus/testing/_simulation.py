@@ -44,6 +44,13 @@ NOTED = 15
 class Simulation:
     """One deterministic run of a scenario in virtual time.
 
+    The seed determines faults, delays, `Context.rng`, and the member of a queue group that gets a message. The nodes'
+    clocks start at 2000-01-01, so message ids are the same in each run. Streaming replies work as in production, and
+    the pauses between their chunks are virtual too.
+
+    The errors of a failed run are subclasses of `AssertionError`, except for `NotSimulated`. An ordinary exception in a
+    handler does not fail the run, but is counted in `Node.statistics`.
+
     Args:
         seed: The seed of all randomness: the network, the nodes, `rng` and the global `random` module.
         limit_s: The time limit of the run, in virtual seconds. If the run reaches the limit, it fails with an error

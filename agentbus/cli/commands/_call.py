@@ -12,6 +12,17 @@ A streaming reply is printed chunk by chunk, as it arrives.
 
 To call a behavior that has a price, add --pay. The command pays from your escrow account (see --buyer and --account),
 and prints the amount on standard error. 'agentbus hire ls' shows the prices.
+
+A timestamp in the JSON must include a time zone. To call a service of another framework, pass the name of its endpoint
+as TYPE.
+
+If a streaming reply breaks off, the command prints the chunks that arrived and the error, and exits with status 1. If
+the command exits early because of --timeout, Ctrl-C or an error, the handler is cancelled, and a call that is waiting
+for approval never runs. Durable turns and services of other frameworks keep running.
+
+The handler sees agentbus-call as the sender, or with --identity the identity's node name. With --identity, the request
+is signed, and the agent that you call must sign the reply and the type definitions. If you combine --identity with
+--any, you must therefore supply the types yourself.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@
 'drop' deletes dead letters permanently.
 
 In a realm with identities, these subcommands need the operator role.
+
+'show' prints field names if a running agent knows the message type, or if you pass --import. Otherwise it prints field
+numbers, as it does for values that do not fit the current type.
 """
 
 from __future__ import annotations

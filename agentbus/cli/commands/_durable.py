@@ -8,6 +8,9 @@ subscribes with the name again, it receives all stored events, including those t
 still use the name for some types, 'rm' deletes only the position of a type that has a backlog and no subscriber.
 
 In a realm with identities, both subcommands need the operator role.
+
+'rm' refuses to delete a position that has a subscriber. It cannot delete the position of a singleton, which is stored
+in the singleton's checkpoint. 'agentbus ps', 'agentbus doctor' and the dashboard report a backlog without a subscriber.
 """
 
 from __future__ import annotations

@@ -15,6 +15,9 @@ process again if it crashes, hangs, or must restart because of a faulty agent.
 
 In a secure realm, set AGENTBUS_JOIN to a join token, or to the path of a file that holds the token. The command then
 enrolls the node for its agents, and stores the node's identity under $AGENTBUS_HOME for the next start.
+
+The exit status is 0 after SIGTERM or Ctrl-C, and 1 if the last remaining agent fails and is not restarted. With --json,
+the command prints one object with the keys node, realm and agents when all agents have started.
 """
 
 from __future__ import annotations

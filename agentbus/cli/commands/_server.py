@@ -8,6 +8,14 @@ folder automatically. For another folder, connect to embedded://DIR, where DIR i
 
 Other clients need the user name and password, which are stored in credentials.json in the data folder. The password is
 printed only with --show-credentials.
+
+On a non-loopback address, the server drops a silent client after 15 to 20 s, so that a lost machine stops receiving
+requests. On loopback it waits for minutes, so that you can pause a node in a debugger.
+
+With --secure, the WebSocket is at wss://HOST:PORT. A page connects with the credentials of an identity, and the browser
+must trust the certificate authority in that identity's realm.ca. If only you use the page, it can ask for the identity
+with a file picker, but should not save it. To add a WebSocket to your own nats-server, copy the websocket line that
+--config-only prints.
 """
 
 from __future__ import annotations

@@ -8,6 +8,12 @@ To decode the messages, the command fetches the type definitions from the runnin
 value.
 
 If messages arrive faster than they can be printed, the command drops the oldest and reports how many it dropped.
+
+The chunks of a streaming reply are shown with their numbers. The Signs messages between them are heartbeats.
+
+With --identity, each line shows the result of the signature check: verified:NODE, UNSIGNED, or REFUSED with a reason.
+The role observer can read live events. The role operator can also read messages to a named agent (REALM.to.*.*),
+requests to any agent (REALM.any.*) and durable events (REALM.log.>).
 """
 
 from __future__ import annotations

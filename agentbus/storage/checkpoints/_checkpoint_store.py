@@ -89,6 +89,10 @@ class Checkpoints:
 
     Each checkpoint is saved under a name, such as the name of the agent whose state it holds.
 
+    A checkpoint is one atomic commit of at most 1,000 broker messages. Checkpoints alternate between slots, so a new
+    checkpoint never overwrites the most recent one. If the newest checkpoint is damaged, `load` returns the previous
+    one.
+
     Args:
         store: The key-value store. For each name, the store needs room for `keep` copies of the largest state.
         version: The version of the state format. To load a checkpoint of another version, you must pass `upgrade` or

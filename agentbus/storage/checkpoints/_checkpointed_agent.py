@@ -50,6 +50,14 @@ class CheckpointedAgent(Agent):
     A durable event is acknowledged only after a checkpoint contains its effect, so each event changes the saved state
     at least once. With ``singleton = True``, each event changes the saved state exactly once.
 
+    If two agents with the same name are running, only the agent that started last can save. If the name had no
+    checkpoint yet, the agent that saves first wins instead. The other agent's next save raises `Conflict`. That agent
+    then releases its unsaved events for redelivery, logs an error and stays idle.
+
+    An agent that finds a state with a newer `checkpoint_version` refuses to start, unless it implements
+    `downgrade_checkpoint`. By default, checkpoints are saved every 5 s in the bucket `checkpoints`, which holds 256
+    MiB.
+
     Attributes:
         checkpoint_bucket: The name of the bucket that stores the checkpoints. By default, all agents of a realm share
             one bucket.

@@ -5,6 +5,14 @@ changed while they are in use, and the command never lowers a setting.
 
 In a realm with identities, give the realm's folder or an operator's identity. The exit status is 1 if a server or a
 stream is offline, if a replica is not current, or if a stream has fewer replicas than the cluster allows, up to three.
+
+OFFLINE names the servers whose replicas are offline. --replicas also waits for the replicas of the consumers. Each
+server needs room for the whole limit of each stream that it holds. If you interrupt the command, the servers continue
+to copy, and you can run it again.
+
+The command needs no NATS system account. In a realm without identities, it therefore cannot detect a stopped server
+that holds no replica. If the realms prod and prod_eu share an account, a bucket of prod whose name starts with eu_ is
+listed under prod_eu.
 """
 
 from __future__ import annotations

@@ -8,6 +8,29 @@ agent only subscribes to TYPE, the test sends events.
 
 Test only your own systems, because the command sends as much load as you ask for. It needs an extra: pip install
 'agentbus-network[load]'.
+
+Latency is measured from the time at which a message was due, so a stall counts for every message that it delayed. This
+avoids coordinated omission. The latency ends when the reply or the first chunk has arrived, when the broker has
+received a live event, or when it has stored a durable event. For a behavior with join=, it ends with the combined
+reply, unless you pass --pattern parts. --find and --fail-if treat a failed message as infinitely slow.
+
+A fixed --rate is an open-loop load, which models independent users. With --rate max, the load is a closed loop, which
+models --in-flight clients that each wait for a reply. The report shows how many messages each node handled. Message
+numbers start at 0. Anything else between double braces is sent unchanged, with a warning.
+
+For streaming replies, the report also shows the time for the whole reply, and the chunks per second. Replies that are
+still open --timeout after the test are abandoned. They count as successes, and are reported as 'answers left open at
+the end'.
+
+For events, the command reads the agents' statistics. It waits for the agents for at most 30 s. 'failed' counts every
+failed attempt to handle a durable event. 'agents behind' estimates the seconds that the agents need for the events that
+are queued when sending ends. With --find, a rate is too high if this time exceeds the limit. The error NotHandled
+counts events whose handler failed permanently, that a mailbox dropped, or that were not handled during the wait. It
+also counts all events of a node that does not report its statistics within --timeout.
+
+The exit status is 1 if a --fail-if condition is true, if no message succeeded, or if a search found no rate or had to
+stop. Ctrl-C cancels the open requests, prints the results so far, and exits with status 130. In a realm with
+identities, the command needs the operator role.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ to package folders that lack one. Nothing is written unless every file compiles 
 version. Compiling needs protoc, which comes with pip install 'agentbus-network[proto]'.
 
 With --export or --from, the command writes .proto files for clients in other languages.
+
+The command looks for protoc next to the Python interpreter, on the PATH, and in grpcio-tools.
 """
 
 from __future__ import annotations

@@ -10,6 +10,19 @@ messages that its handler sent. For a job, it shows which agents bid or refused,
 Each node keeps a record of its last 16,384 messages (requests, replies and durable events) and its last 16,384 bidding
 decisions. These records are lost when the node stops. If no node has a record of a message, the tree shows only the
 message's ID, its replies and the messages that it caused.
+
+The column ANSWER shows how a request ended. '3 parts' is a streaming reply with three chunks. 'the requester had
+stopped waiting' means that the caller stopped reading, was cancelled or timed out. 'none known' means that no running
+node has a record of a reply. Perhaps no agent received the request, or the agent is still working, has stopped, has
+discarded its record, or does not use agentbus. Replies from or to other NATS clients are not recorded.
+
+The duration in ANSWER compares the clocks of two nodes, so it is inaccurate if they differ. It is omitted if the reply
+appears to be older than the request.
+
+The path from the first message to ID is always shown. Up to --limit, the command adds the messages that ID caused, and
+then those nearest to the start. With --json, it prints one object for each message, with IDs, subjects and all known
+replies. The key 'known' is false if no node has a record of the message. After the first node has replied, the command
+collects replies until none has arrived for 0.3 s.
 """
 
 from __future__ import annotations
