@@ -1,5 +1,7 @@
-"""The JavaScript of docs/guides/clients.md runs, with the official NATS client: `make clients`. It needs Node.js and
-npm, and so is no part of `make test`."""
+"""The JavaScript of docs/guides/clients.md and examples/clients/ runs, with the official NATS client: `make clients`.
+
+It needs Node.js and npm, and so is no part of `make test`.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +24,7 @@ from tests.cli.commands import agentbus, end, environment, line, line_with, runn
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "guides" / "clients.md").read_text()
+EXAMPLES = ROOT / "examples" / "clients"
 FOLDER = ROOT / "build" / "clients"
 """Ignored by git: node packages, and the programs of the page."""
 
@@ -30,9 +33,20 @@ def blocks(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 
-BOILER, STOVE, *_ = blocks("python")
-PROGRAM, STREAM, *_ = blocks("js")
-LINES = sorted(blocks("text")[0].splitlines())
+BOILER, PROGRAM, STREAM = ((EXAMPLES / name).read_text() for name in ("boiler.py", "client.mjs", "stream.mjs"))
+FIRST_CLIENT, IDENTITY_CONNECTION = blocks("js")
+WEBSOCKET_CONNECTION = """import { headers, wsconnect } from "@nats-io/nats-core";
+
+const nc = await wsconnect({ servers: process.env.SERVER, user: "agentbus", pass: process.env.PASSWORD });
+"""
+LINES = [
+    "answer { room: 'kitchen', celsius: 21.5 }",
+    "bucket 16",
+    "error 400: climate.Target has no field 'celcius': did you mean 'celsius'? If not, send 'celsius', too",
+    "event of boiler { room: 'attic', celsius: 16 }",
+    "event of boiler { room: 'kitchen', celsius: 21.5 }",
+    "found boiler default.to.boiler.climate-Target",
+]
 """What the example prints. An event and an answer may come in either order."""
 
 KNOWN = 'const [boiler, subject] = [{ name: "boiler" }, "default.to.boiler.climate-Target"];'
@@ -77,7 +91,7 @@ def run(program: str, *options: str, **variables: str) -> str:
 @pytest.fixture
 async def served(tmp_path: Path) -> AsyncIterator[dict[str, str]]:
     """A server with a websocket, and the page's agent: what the server's command tells."""
-    (tmp_path / "boiler.py").write_text(f"{BOILER}{STOVE}")
+    (tmp_path / "boiler.py").write_text(BOILER)
     words = ("server", "--port", "0", "--websocket", "0", "--show-credentials", "--data", str(tmp_path / "data"))
     async with running(*words, "--json") as server:
         told = json.loads(await line(server.stdout))
@@ -89,7 +103,12 @@ async def served(tmp_path: Path) -> AsyncIterator[dict[str, str]]:
             yield told
 
 
-def test_the_example_prints_what_the_page_says(served: dict[str, str]) -> None:
+def test_the_client_of_the_page_prints_what_the_page_says(served: dict[str, str]) -> None:
+    program = FIRST_CLIENT.replace("127.0.0.1:4222", served["url"])
+    assert run(program, PASSWORD=served["password"]) == blocks("text")[0]
+
+
+def test_the_example_calls_listens_stores_and_reads(served: dict[str, str]) -> None:
     assert sorted(run(PROGRAM, SERVER=served["url"], PASSWORD=served["password"]).splitlines()) == LINES
 
 
@@ -106,12 +125,11 @@ def test_the_example_prints_what_the_page_says(served: dict[str, str]) -> None:
     ids=["all", "the first", "nobody", "an error", "a whole answer", "silence"],
 )
 def test_the_parts_of_an_answer_are_read(served: dict[str, str], change: tuple[str, str], printed: str) -> None:
-    connected, _, _ = PROGRAM.partition("// Find an agent")
     stream = STREAM.replace(*change) if change[0] else STREAM
     if "silence" in change:
-        stream = f"nc.subscribe('silence');\n{stream.replace('idle = 10000', 'idle = 10')}"
+        stream = stream.replace("idle = 10000", "idle = 10").replace("// Yield", "nc.subscribe('silence');\n// Yield")
     stream = stream.replace("for await (const { celsius }", "try {\nfor await (const { celsius }")
-    program = f"{connected}{stream}}} catch (error) {{ console.log(`${{error}}`); }}\nawait nc.close();\n"
+    program = stream.replace("await nc.close();", "} catch (error) { console.log(`${error}`); }\nawait nc.close();")
     assert run(program, SERVER=served["url"], PASSWORD=served["password"]).startswith(printed)
 
 
@@ -130,9 +148,9 @@ def in_a_page(program: str, url: str) -> str:
 
 
 def test_the_example_works_in_a_web_page(served: dict[str, str]) -> None:
-    program = connecting(blocks("js")[2]).replace("ws://127.0.0.1:8080", served["websocket"])
-    page = f"globalThis.prompt = () => process.env.PASSWORD;\n{program}"
-    assert sorted(run(page, "--experimental-websocket", PASSWORD=served["password"]).splitlines()) == LINES
+    program = connecting(WEBSOCKET_CONNECTION)
+    printed = run(program, "--experimental-websocket", SERVER=served["websocket"], PASSWORD=served["password"])
+    assert sorted(printed.splitlines()) == LINES
 
 
 BROWSER = """
@@ -148,7 +166,7 @@ globalThis.document = {
 def test_the_page_shows_the_answer(served: dict[str, str]) -> None:
     folder = FOLDER / "page"
     folder.mkdir(exist_ok=True)
-    (page,) = blocks("html")
+    page = (EXAMPLES / "index.html").read_text()
     (folder / "index.html").write_text(page.replace("ws://127.0.0.1:8080", served["websocket"]))
     build = ["npx", "vite", "build", "--logLevel=warn", "--emptyOutDir"]
     subprocess.run(build, cwd=folder, check=True, timeout=60)
@@ -158,16 +176,16 @@ def test_the_page_shows_the_answer(served: dict[str, str]) -> None:
 
 
 async def test_python_asks_the_agent_in_javascript(served: dict[str, str]) -> None:
-    connected, _, _ = PROGRAM.partition("// Send requests.")
-    (FOLDER / "oven.mjs").write_text(f"{connected}{blocks('js')[4]}await nc.flush();\nconsole.log('ready');\n")
+    shutil.copy(EXAMPLES / "oven.mjs", FOLDER)
     variables = {**os.environ, "SERVER": served["url"], "PASSWORD": served["password"]}
     oven = await asyncio.create_subprocess_exec("node", "oven.mjs", cwd=FOLDER, env=variables, stdout=subprocess.PIPE)
     types: dict[str, Any] = {"__name__": "page"}
-    exec("\n".join(blocks("python")), types)
+    exec(BOILER, types)
     try:
         await line_with(oven.stdout, "ready")
         async with Node(served["embedded_url"]) as node:
-            assert (await types["bake"](node)).celsius == 180
+            reply = await node.request(types["Target"](celsius=180), types["Target"], to="oven", plain=True)
+            assert reply.celsius == 180
             with pytest.raises(Refused, match="at most"):
                 await node.request(types["Target"](celsius=300), types["Target"], to="oven", plain=True)
     finally:
@@ -176,7 +194,7 @@ async def test_python_asks_the_agent_in_javascript(served: dict[str, str]) -> No
 
 
 async def test_the_example_works_in_a_realm_with_identities(tmp_path: Path) -> None:
-    (tmp_path / "boiler.py").write_text(re.sub(r"(@(rpc|on)\(.*)\)", r'\1, unsigned="allow")', f"{BOILER}{STOVE}"))
+    (tmp_path / "boiler.py").write_text(re.sub(r"(@(rpc|on)\(.*)\)", r'\1, unsigned="allow")', BOILER))
     data = str(tmp_path / "plant")
     words = ("--port", "0", "--websocket", "0", "--bucket", "rooms=*", "--data", data, "--json")
     async with running("server", "--secure", *words) as server:
@@ -198,11 +216,14 @@ async def test_the_example_works_in_a_realm_with_identities(tmp_path: Path) -> N
         )
         async with running(*boiler, cwd=tmp_path) as agent:
             await line_with(agent.stderr, "node started")
-            program = re.sub(r"^const boiler = .*\n.*$", KNOWN, connecting(blocks("js")[3]), flags=re.MULTILINE)
+            program = re.sub(r"^const boiler = .*\n.*$", KNOWN, connecting(IDENTITY_CONNECTION), flags=re.MULTILINE)
             assert sorted(run(program).splitlines()) == LINES
             connected, _, _ = program.partition("// Find an agent")
             (inbox,) = re.findall(r"``(createInbox\(.*?)``", PAGE)
-            assert run(f"{connected}{STREAM.replace('createInbox()', inbox)}await nc.close();") == "19\n20\n21\n"
+            stream = STREAM[STREAM.index("// Yield") :].replace("createInbox()", inbox)
+            assert (
+                run(f'import {{ createInbox }} from "@nats-io/transport-node";\n{connected}{stream}') == "19\n20\n21\n"
+            )
             authority = FOLDER / "ca.pem"
             authority.write_text(json.loads((FOLDER / "shop.id").read_text())["realm"]["ca"])
             page = in_a_page(program, told["websocket"]).replace("attic-1", "attic-2")

@@ -1,4 +1,4 @@
-"""The test that the FastAPI guide shows passes."""
+"""The shop that the FastAPI guide links to passes its own test."""
 
 import asyncio
 import gc
@@ -7,13 +7,15 @@ from contextlib import suppress
 
 from agentbus import Agent, Node, rpc
 
-from .test_code_blocks import ROOT, program
+from .test_code_blocks import ROOT
 
 
 def load_guide(folder):
-    """Run the guide's code. Message types stay registered in this process, so they get a package of their own."""
+    """Run the example. Message types stay registered in this process, so they get a package of their own."""
     script = folder / "shop.py"
-    script.write_text(program(ROOT / "docs/guides/fastapi.md").replace('package="shop"', 'package="fastapi_guide"'))
+    script.write_text(
+        (ROOT / "examples/fastapi_shop.py").read_text().replace('package="shop"', 'package="fastapi_guide"')
+    )
     return runpy.run_path(str(script), run_name="shop")
 
 

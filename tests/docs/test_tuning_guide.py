@@ -1,6 +1,5 @@
-"""The Optuna example of docs/guides/requests.md, with a trial that kills its worker."""
+"""The Optuna example that docs/guides/requests.md links to, also with a trial that kills its worker."""
 
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -9,8 +8,7 @@ import pytest
 
 pytestmark = pytest.mark.slow
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "requests.md"
-IMPORTS = "import asyncio\nfrom agentbus import Agent, Context, Message, Node, rpc\n"
+EXAMPLE = Path(__file__).parents[2] / "examples" / "tuning.py"
 SCENARIO = """
 async def scenario(sim):
     class Fragile(Agent):
@@ -35,7 +33,11 @@ Simulation().run(scenario)
 
 
 def test_a_trial_that_kills_its_workers_moves_only_once():
-    (block,) = [code for code in re.findall(r"```python\n(.*?)```", GUIDE.read_text("utf-8"), re.S) if "optuna" in code]
-    program = IMPORTS + block.replace("Simulation().run(tuning)", SCENARIO)
+    program = EXAMPLE.read_text().partition("if __name__")[0] + SCENARIO
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stderr
+
+
+def test_the_trial_of_a_killed_worker_is_completed_by_another():
+    done = subprocess.run([sys.executable, EXAMPLE], capture_output=True, text=True, timeout=300, check=False)
+    assert done.stdout == "20 trials are complete. The remaining workers are ['a', 'c'].\n", done.stderr

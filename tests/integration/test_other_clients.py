@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -268,9 +267,10 @@ async def test_the_work_ends_when_another_client_leaves(broker: NatsServer, way:
 
 
 async def test_the_client_of_the_guide_reads_the_parts(broker: NatsServer, capsys: pytest.CaptureFixture[str]) -> None:
-    page = (Path(__file__).parents[2] / "docs" / "guides" / "clients.md").read_text()
+    folder = Path(__file__).parents[2] / "examples" / "clients"
     program: dict[str, Any] = {"__name__": "page"}
-    exec("\n".join(re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)), program)
+    for name in ("boiler.py", "stream.py"):
+        exec((folder / name).read_text(), program)
     async with official(broker) as client:
         with pytest.raises(RuntimeError, match="no agent listens"):
             await program["warm"](client)

@@ -1,0 +1,1 @@
+"""Clients that use only a NATS library. See docs/guides/clients.md."""
