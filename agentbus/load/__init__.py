@@ -1,6 +1,7 @@
 """Load testing: send messages on a schedule, and report latencies, errors and the bottleneck.
 
 ``agentbus load`` tests the agents of a realm, and ``python -m bench.load`` tests its own agents. Both use this package.
+Only the benchmark can measure ``memory://``.
 
 * `_send_rate_profiles` defines when each message is due, `_open_loop_scheduling` sends on time, and `_generator`
   records the outcomes.

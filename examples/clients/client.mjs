@@ -1,4 +1,4 @@
-// Find an agent, call it, receive events, publish a durable event and read a bucket. Start boiler.py first.
+// This client finds an agent, calls it, receives events, stores an event and reads a bucket. Start boiler.py first.
 //   npm install @nats-io/transport-node @nats-io/jetstream @nats-io/kv protobufjs
 //   PASSWORD=... node client.mjs
 import { jetstream } from "@nats-io/jetstream";

@@ -221,9 +221,8 @@ async def test_the_example_works_in_a_realm_with_identities(tmp_path: Path) -> N
             connected, _, _ = program.partition("// Find an agent")
             (inbox,) = re.findall(r"``(createInbox\(.*?)``", PAGE)
             stream = STREAM[STREAM.index("// Yield") :].replace("createInbox()", inbox)
-            assert (
-                run(f'import {{ createInbox }} from "@nats-io/transport-node";\n{connected}{stream}') == "19\n20\n21\n"
-            )
+            imports = 'import { createInbox } from "@nats-io/transport-node";\n'
+            assert run(imports + connected + stream) == "19\n20\n21\n"
             authority = FOLDER / "ca.pem"
             authority.write_text(json.loads((FOLDER / "shop.id").read_text())["realm"]["ca"])
             page = in_a_page(program, told["websocket"]).replace("attic-1", "attic-2")
