@@ -14,12 +14,13 @@ import numpy as np
 import pytest
 
 from agentbus import Supervision
+from agentbus._storage_defaults import is_default
 from agentbus._validation import numeric_settings, setting_rule
 from agentbus.blackboard import BlackboardConfig
 from agentbus.errors import ConfigurationError
 from agentbus.limits import Rate
 from agentbus.storage.leases import LeaseConfig
-from agentbus.transports._stream_specs import StreamLimits, is_default
+from agentbus.transports._stream_specs import StreamLimits
 from tests.settings_classes import defined_classes, is_settings_class, settings_classes
 
 EXAMPLES: dict[str, dict[str, Any]] = {

@@ -6,18 +6,17 @@ create a new instance.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
 
+from .._strings import in_kebab_case
 from ..errors import AgentNotFound, DefinitionError
 from ._behavior_collection import bring, specs_of, unwrap
 from ._behavior_specs import Behaviors, PolicySpec
 from ._bidding_policies import PolicyState
 from ._supervision import Supervision
 
-_WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _RENEWED: ContextVar[Agent | None] = ContextVar("renewed", default=None)
 """The agent whose constructor `renew` is running again."""
 
@@ -115,11 +114,6 @@ def default_name_of(agent: Agent | type[Agent]) -> str:
     if isinstance(agent, type):
         return default_name(agent)
     return vars(agent).get("__default_name__") or default_name(type(agent))
-
-
-def in_kebab_case(name: str) -> str:
-    """Converts ``HTTPProbe`` or ``http_probe`` to ``http-probe``."""
-    return _WORD.sub("-", name).replace("_", "-").strip("-").lower()
 
 
 def policy_of(agent: Agent, name: str) -> PolicyState:

@@ -13,8 +13,8 @@ from logging import DEBUG
 from sys import float_info
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .._strings import clip
 from ..errors import said
-from ..messaging._serialization import clip
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

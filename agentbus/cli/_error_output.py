@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
+from agentbus._terminal_escaping import json_text, printable, printable_lines
 from agentbus.errors import AgentBusError, ConfigurationError
-from agentbus.observability._terminal_escaping import json_text, printable, printable_lines
 
 
 class UsageError(ConfigurationError):

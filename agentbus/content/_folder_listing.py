@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
+from .._terminal_escaping import shell_word
 from ..errors import ContentNotFound
-from ..observability._terminal_escaping import shell_word
 from ._cid import RAW, Cid
 from ._dag_pb import DagLink, NodeKind, read_node
 from ._folder_dag import FolderWalk

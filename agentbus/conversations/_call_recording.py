@@ -14,10 +14,11 @@ from collections.abc import AsyncGenerator, Generator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 
+from .._model_and_tool_metrics import call_elsewhere, model_call
+from .._strings import clip
 from ..agents._handler_context import Context
 from ..bidding._job_records import JobRecords
-from ..messaging._serialization import Cause, Frame, clip
-from ..runtime._model_and_tool_metrics import call_elsewhere, model_call
+from ..messaging._serialization import Cause, Frame
 from ._chat_types import AnswerPiece, Provider, Said, ToolDefinition, Usage
 
 LONGEST = 100

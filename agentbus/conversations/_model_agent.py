@@ -11,12 +11,12 @@ from typing import Any, ClassVar, Generic, TypeVar, overload
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
+from .._strings import clip
 from .._subjects import check_name
 from .._validation import shown
 from ..agents._decorators import on_start
 from ..agents._handler_context import Context
 from ..errors import DefinitionError
-from ..messaging._serialization import clip
 from . import models
 from ._budgeted_calls import BudgetedProvider, OwnBudgetContext
 from ._call_recording import ActivityRecorder, MeteredProvider

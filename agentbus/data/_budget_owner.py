@@ -12,9 +12,9 @@ from ..agents._agent import Agent, kept
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, Refused, SchemaMismatch, StorageFailed
+from ..storage.leases._name_lease import NameLease
 from ._audit_counts import AuditCounts
 from ._csv_file import Summary
-from ._name_lease import NameLease
 from ._owner_folder import OwnerFolder, Record
 from ._terms import check_asker
 

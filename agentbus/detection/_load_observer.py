@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from math import inf
 
+from .._peer_roles import is_service
 from ..agents._handler_context import Context
 from ..faults import SLOW
 from ..observability._counters import AgentStatistics
 from ..peers import PeerId
-from ..runtime._peer_tags import is_service
 from ._codec import LoadReport, Probe, ProbeEcho, from_report, to_report
 from ._monitor_ring import monitors_of
 from .verdicts._model import Finding, Witness

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import httpx2
 
+from .._strings import clip
 from ..errors import ConfigurationError, said
-from ..messaging._serialization import clip
 
 CONNECT_S = 10.0
 LOGIN_S = 300.0

@@ -15,6 +15,7 @@ from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
 
+from .._peer_roles import fails_over, is_service
 from .._subjects import Subjects, check_name, node_of
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
@@ -27,7 +28,6 @@ from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import full_name
 from ..messaging._site_placement import HUB, site_of
 from ..peers import Electorate, Peer, PeerId, Standing
-from ..runtime._peer_tags import fails_over, is_service
 from ..runtime._withdrawal import Withdrawal
 from ..transports._interface import StreamLimits, last_confirmed
 from ._codec import (

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from .._backoff import backoff_s
+from .._strings import clip
 from .._subjects import check_name
 from .._validation import check_bytes, listed, number, shown
 from ..agents._handler_context import Context
@@ -31,7 +32,6 @@ from ..errors import (
     TooFewReplies,
 )
 from ..market._model import Reason
-from ..messaging._serialization import clip
 from ..runtime._node import Node
 from ._codec import ChunkResult, RunChunk
 from ._job_tabs import JobTabs, price_of

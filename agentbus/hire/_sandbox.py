@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from .._strings import clip
 from .._validation import check_bytes
 from ..errors import ConfigurationError
-from ..messaging._serialization import clip
 from ._model import check_amount
 
 if TYPE_CHECKING:

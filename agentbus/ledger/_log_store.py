@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from .._storage_defaults import FORGOTTEN_S, REPLICAS, default
 from .._subjects import check_name
 from ..errors import NotConnected, StorageFull
 from ..messaging._site_placement import hub_of
 from ..storage import Bucket, Delete, Put
-from ..storage._key_value_bucket import FORGOTTEN_S
 from ..storage._store_access import entries_confirmed, read_confirmed
 from ..transports._interface import Transport
-from ..transports._stream_specs import REPLICAS, default
 from ._fenced_writer import FencedWriter
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 

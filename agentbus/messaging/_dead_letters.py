@@ -24,6 +24,7 @@ from traceback import walk_tb
 from typing import TypeVar, cast
 from urllib.parse import quote, unquote
 
+from .._strings import clip
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
 from ..transports._domains import storage_timeout_s
 from ..transports._interface import Inspecting, Job, StoredMessage
@@ -47,7 +48,7 @@ from ._inbound_message import header
 from ._large_message_receiver import LargeJob
 from ._realm_event_history import error_fields
 from ._sending_port import Port
-from ._serialization import ReturnedEvent, clip
+from ._serialization import ReturnedEvent
 
 _OWN = "Agentbus-Dead-"
 _REST = "rest"

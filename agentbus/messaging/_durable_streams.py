@@ -13,11 +13,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from .._storage_defaults import FOREVER, default
 from .._subjects import Subjects
 from ..errors import StorageFailed
 from ..observability._loggers import get_logger
 from ..transports._interface import Inspecting, Transport
-from ..transports._stream_specs import FOREVER, StreamLimits, StreamSpec, default
+from ..transports._stream_specs import StreamLimits, StreamSpec
 from ._site_placement import Placement, locate, outbox_name
 from ._site_streams import content_outbox_name, content_pair, ensure_pair, keep_returned_letters_local, log_pair
 

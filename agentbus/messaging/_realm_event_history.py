@@ -21,10 +21,11 @@ from itertools import islice
 from traceback import StackSummary, walk_tb
 from typing import Any, cast
 
+from .._storage_defaults import REPLICAS, default
 from .._subjects import worker_name, worker_number
 from ..errors import AgentBusError, said
 from ..transports._interface import Consumption, RestrictedTransport, Transport
-from ..transports._stream_specs import REPLICAS, StoredMessage, StreamLimits, StreamSpec, default
+from ..transports._stream_specs import StoredMessage, StreamLimits, StreamSpec
 from ._bus import Bus
 from ._site_placement import locate, site_of
 from ._site_streams import placed_history

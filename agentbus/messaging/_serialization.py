@@ -14,6 +14,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
+from .._strings import clip
 from ..errors import (
     FINER,
     TRAVELLING,
@@ -193,12 +194,6 @@ def as_error(payload: bytes) -> AgentBusError:
         # Older nodes do not set the field, and send only these words.
         error.needs_stream = failure.needs_stream or "ask it by `stream`" in failure.text
     return error
-
-
-def clip(text: str, limit: int = 2000) -> str:
-    """Truncate a string to `limit` characters with an ellipsis, and replace lone surrogates, which protobuf rejects."""
-    short = text if len(text) <= limit else f"{text[: limit - 1]}…"
-    return short.encode("utf-8", "replace").decode("utf-8")
 
 
 def parse_json(kind: type[M], body: bytes) -> M:

@@ -22,11 +22,12 @@ from __future__ import annotations
 import time
 from dataclasses import fields, replace
 
+from .._storage_defaults import default, is_default
 from .._subjects import type_token
 from ..errors import ContentNotFound
 from ..transports._domains import DomainTransport
 from ..transports._interface import Transport
-from ..transports._stream_specs import StreamLimits, StreamSource, StreamSpec, default, is_default
+from ..transports._stream_specs import StreamLimits, StreamSource, StreamSpec
 from ._site_placement import HUB_KEY, SITES_KEY, Placement, outbox_name
 
 _TURN = type_token("agentbus.wire.v1.TurnAsked")

@@ -21,6 +21,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any, NamedTuple, cast
 
+from .._model_and_tool_metrics import CallTracing, MeteredCall, MeteredTurn
 from .._validation import shown
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
@@ -29,7 +30,6 @@ from ..agents._middleware import BehaviorMiddleware, Handler, Middleware
 from ..errors import ConfigurationError, DeadlineExceeded
 from ..messaging._inbound_message import Inbound
 from ..runtime._durable_worker import TURNS_OF
-from ..runtime._model_and_tool_metrics import MeteredCall, MeteredTurn, NodeMeters
 
 try:
     from opentelemetry import context as otel_context
@@ -137,7 +137,7 @@ class _SpanMiddleware(BehaviorMiddleware):
         return self._wrap("", handler)
 
     def for_behavior(self, host: AgentView, spec: OnSpec | RpcSpec) -> Middleware | None:
-        host.port.bus.shared(NodeMeters).tracer = self._call_span
+        host.port.bus.shared(CallTracing).tracer = self._call_span
         if isinstance(spec, OnSpec) and not spec.durable and not self._live_events:
             return None
         return partial(self._wrap, spec.name.removeprefix(TURNS_OF))

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
+from .._terminal_escaping import json_text, printable_lines
 from ..errors import ConfigurationError
 from ._log_fields import log_fields
-from ._terminal_escaping import json_text, printable_lines
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger

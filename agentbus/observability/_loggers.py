@@ -17,7 +17,7 @@ from functools import partial
 from traceback import format_exception
 from typing import TYPE_CHECKING, Any, cast
 
-from ._terminal_escaping import printable_lines
+from .._terminal_escaping import printable_lines
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

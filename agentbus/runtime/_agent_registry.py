@@ -16,8 +16,8 @@ from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionE
 from ..limits import Watcher
 from ..messaging._realm_event_history import MAX_NAMES, HistoryWriter
 from ._agent_runner import AgentRunner
+from ._agent_statistics import StatisticsSources
 from ._duplicate_agent_detection import left_behind
-from ._model_and_tool_metrics import NodeMeters
 from ._node_state import nodes
 from ._singleton_runner import SingletonRunner
 
@@ -163,7 +163,7 @@ class AgentRegistry:
 
     def _forget(self, name: str) -> None:
         self.cells.pop(name, None)
-        self._node.bus.shared(NodeMeters).pop(name, None)
+        self._node.bus.shared(StatisticsSources).pop(name, None)
         self._node.bus.shared(HistoryWriter).hosting(bool(self.cells))
 
     def _check_approvals(self, name: str, agent: Agent) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from .._abandoned_tasks import let_go
 from ..agents._agent import Agent, mark_hosted, renew
 from ..agents._agent_and_node_views import NodeView
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
@@ -25,7 +26,7 @@ from ._background_tasks import BackgroundTask, PeriodicTask
 from ._dispatcher import Dispatcher, WorkKind
 from ._event_worker import EventWorker
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
-from ._task_errors import failure_of, let_go, settle
+from ._task_errors import failure_of, settle
 from ._work_executor import ExecutorRegistry
 
 HOOK_S = 5.0

@@ -4,18 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Protocol
 
+from ..messaging._bus import Bus
 from ..observability._counters import AgentStatistics, Backlog, Counters
 from ._agent_view import AgentHost
 from ._durable_worker import TURNS_OF, DurableWorker
-from ._model_and_tool_metrics import AgentMeters, NodeMeters
 
-_UNUSED = AgentMeters()
+
+class StatisticsSource(Protocol):
+    """Measurements of one agent that a higher layer takes, such as those of language models."""
+
+    outcomes: dict[str, Counters]
+    """How the durable turns of each method have ended."""
+
+    def add_to(self, statistics: AgentStatistics) -> AgentStatistics:
+        """Return the statistics with a copy of these measurements."""
+        ...
+
+    def details(self, query: str) -> dict[str, object]:
+        """Return further fields for the reply to a discovery query that has a body."""
+        ...
+
+
+class StatisticsSources(dict[str, StatisticsSource]):
+    """The sources of a node, by the agent's name: ``bus.shared(StatisticsSources)``."""
+
+    def __init__(self, _bus: Bus) -> None:
+        super().__init__()
 
 
 def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> AgentStatistics:
     """Returns a copy of an agent's counters."""
-    meters = host.port.bus.shared(NodeMeters).get(host.name, _UNUSED)
+    source = host.port.bus.shared(StatisticsSources).get(host.name)
     behaviors: dict[str, Counters] = {}
     durables: dict[str, Backlog] = {}
     queued = 0
@@ -27,25 +48,14 @@ def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> A
             durables[worker.durable] = Backlog(before.waiting + own.waiting, before.retrying + own.retrying)
     for name in [name for name in behaviors if name.startswith(TURNS_OF)] if durables else ():
         method = name.removeprefix(TURNS_OF)
-        outcomes = meters.outcomes.get(method, Counters())
+        outcomes = source.outcomes.get(method, Counters()) if source else Counters()
         behaviors[method] = _of_turns(behaviors[method], behaviors.pop(name), outcomes)
     for name, counters in ticks.items():
         behaviors[name] = counters.copy()
-    if meters is _UNUSED:
-        return AgentStatistics(
-            name=host.name, state=host.state, restarts=restarts, queued=queued, behaviors=behaviors, durables=durables
-        )
-    return AgentStatistics(
-        name=host.name,
-        state=host.state,
-        restarts=restarts,
-        queued=queued,
-        behaviors=behaviors,
-        tools={name: replace(counters) for name, counters in meters.tools.items()},
-        models={name: replace(counters) for name, counters in meters.models.items()},
-        durables=durables,
-        turns=meters.running(),
+    statistics = AgentStatistics(
+        name=host.name, state=host.state, restarts=restarts, queued=queued, behaviors=behaviors, durables=durables
     )
+    return source.add_to(statistics) if source else statistics
 
 
 def _of_turns(requests: Counters, deliveries: Counters, outcomes: Counters) -> Counters:

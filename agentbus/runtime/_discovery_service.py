@@ -28,9 +28,9 @@ from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
 from ..transports._interface import Headers, Subscription, Transport
 from ._agent_runner import AgentRunner
+from ._agent_statistics import StatisticsSources
 from ._causality_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
-from ._model_and_tool_metrics import NodeMeters
 from ._peer_tags import tags_of
 
 AT_ONCE = 8
@@ -193,9 +193,9 @@ class DiscoveryService:
         more: dict[str, object] = {"process": asdict(process_usage())} if verb == "STATS" else {}
         if site := site_of(self._transport):
             more["site"] = site
-        # Only a query that names a running turn gets its steps, because they would enlarge every reply.
-        if body and (cell := self._cells.get(name)) is not None:
-            more |= cell.port.bus.shared(NodeMeters)[name].steps_of(body.decode(errors="replace"))
+        # Only a query that asks for details gets them, because they would enlarge every reply.
+        if body and (cell := self._cells.get(name)) and (source := cell.port.bus.shared(StatisticsSources).get(name)):
+            more |= source.details(body.decode(errors="replace"))
         answer = partial(self._tell, verb, identity, reply, more)
         if name:
             answer(name, 0)

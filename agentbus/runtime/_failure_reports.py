@@ -8,9 +8,10 @@ from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING
 
+from .._strings import clip
 from ..errors import AgentBusError, said
 from ..messaging._realm_event_history import HistoryWriter
-from ..messaging._serialization import AgentFailed, clip
+from ..messaging._serialization import AgentFailed
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
 
 if TYPE_CHECKING:

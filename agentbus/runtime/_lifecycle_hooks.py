@@ -20,11 +20,12 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from .._abandoned_tasks import let_go
 from ..agents._agent import Agent
 from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ._contextvar_isolation import CleanContexts
-from ._task_errors import apart, call, failure_of, let_go
+from ._task_errors import apart, call, failure_of
 from ._work_executor import ExecutorRegistry
 
 UNCLAIMED_S = 0.1

@@ -21,9 +21,10 @@ from pathlib import Path
 from typing import Self
 
 from .. import _upward as upward
+from .._strings import in_kebab_case
 from .._subjects import Subjects, check_name
 from .._validation import check_duration
-from ..agents._agent import Agent, in_kebab_case
+from ..agents._agent import Agent
 from ..agents._behavior_specs import wrappers
 from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
 from ..agents._healing_hooks import HealingHooks

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import TypeVar
@@ -48,19 +47,6 @@ async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[a
         return set()
     _, going_on = await asyncio.wait(waiting, timeout=timeout_s)
     return going_on
-
-
-def let_go(task: asyncio.Task[None]) -> None:
-    """Lets the program exit although a task ignores its cancellation.
-
-    `asyncio.run` would wait for the task forever. So would the garbage collector, which throws an exception into the
-    coroutines that it collects. A permanent reference prevents that.
-    """
-    asyncio.tasks._unregister_task(task)  # pyright: ignore
-    if sys.implementation.name == "cpython":
-        import ctypes
-
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(task))
 
 
 async def call(act: Callable[[C], Awaitable[None]], ctx: C) -> None:

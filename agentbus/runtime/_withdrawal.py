@@ -16,12 +16,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context
 
+from .._peer_roles import groups_of
 from ..errors import AgentBusError
 from ..messaging._bus import Bus
 from ..peers import Peer, PeerId
 from ._agent_runner import AgentRunner
 from ._dispatcher import WorkKind
-from ._peer_tags import groups_of
 
 CYCLE_S = 1.0
 """An agent of weight w is subscribed during the first w of each period of this many seconds."""

@@ -26,10 +26,10 @@ from hashlib import sha256
 from itertools import groupby
 from operator import itemgetter
 
+from .._storage_defaults import REPLICAS
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Transport
-from ..transports._stream_specs import REPLICAS
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment

@@ -30,8 +30,8 @@ from nacl.bindings import (
 from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.signing import SigningKey
 
+from .._terminal_escaping import shell_word
 from ..errors import ConfigurationError, Unauthorized
-from ..observability._terminal_escaping import shell_word
 
 SEED_BYTES = 32
 SIGNATURE_BYTES = 64

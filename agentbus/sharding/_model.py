@@ -7,11 +7,12 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Annotated
 
+from .._storage_defaults import FOREVER, REPLICAS
 from .._subjects import check_name
 from .._validation import THRESHOLD, Above, AtLeast, AtMost, Below, check_settings
 from ..peers import PeerId
 from ..storage.leases._model import LeaseConfig
-from ..transports._stream_specs import FOREVER, REPLICAS, StreamLimits
+from ..transports._stream_specs import StreamLimits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

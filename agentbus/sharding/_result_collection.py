@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
+from .._storage_defaults import STORAGE_S
 from .._validation import count
 from ..errors import StorageFailed
 from ..transports._interface import Transport
-from ..transports._stream_specs import STORAGE_S
 from ._job_streams import Journal
 from ._model import Segment, ShardJob
 from ._result_log import ShardLog, Trust, everybody

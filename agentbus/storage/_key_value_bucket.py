@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from .._storage_defaults import FOREVER, FORGOTTEN_S, ONE, REPLICAS, STORAGE_S, default
 from .._subjects import check_name
 from ..errors import ConfigurationError, Conflict, StorageFailed
 from ..transports._domains import storage_timeout_s, uplink_hint
@@ -23,7 +24,6 @@ from ..transports._interface import (
     Transport,
     last_confirmed,
 )
-from ..transports._stream_specs import FOREVER, ONE, REPLICAS, STORAGE_S, default
 from ._bucket_placement import transport_for
 from ._bucket_stream import OPERATION as OPERATION  # noqa: PLC0414 - a release has exported it from here
 from ._bucket_stream import BucketStream
@@ -37,8 +37,6 @@ LARGEST = 32 << 20
 """The largest message that nats-server stores, regardless of its maximum payload."""
 HEADER_ROOM = 1024
 """Bytes of the broker's largest message that are left for headers."""
-FORGOTTEN_S = 60.0
-"""TTL of the deletion marker that replaces a purge when the node's role may not purge."""
 LOOK_S = 1.0
 """Seconds after which a listing checks whether the last entry that it waits for still exists."""
 

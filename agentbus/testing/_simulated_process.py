@@ -13,12 +13,12 @@ from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
+from .._storage_defaults import STORAGE_S
 from ..agents._agent import Agent
 from ..agents._supervision import Supervision
 from ..errors import Closed
 from ..runtime._node import Node
 from ..transports._interface import ConsumerSpec, Headers, Job, Receiver, StoredMessage
-from ..transports._stream_specs import STORAGE_S
 from ..transports.memory._consumer import PullSubscription
 from ..transports.memory._ordered_consumer import MemoryOrderedConsumer
 from ..transports.memory._subscription_trie import MemorySubscription

@@ -6,8 +6,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from .._storage_defaults import STORAGE_S, UPLINK_S
 from ._interface import Transport
-from ._stream_specs import STORAGE_S, UPLINK_S, StreamState
+from ._stream_specs import StreamState
 
 EXPECTED_STREAM = "Nats-Expected-Stream"
 NO_STREAM = "agentbus.probe"

@@ -30,11 +30,11 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
+from .._storage_defaults import STORAGE_S
 from ..errors import AgentBusError, Unauthorized
 from ..limits import Watcher
 from ._stream_specs import (
     MAX_BATCH,
-    STORAGE_S,
     ConsumerSpec,
     Headers,
     Position,
@@ -610,9 +610,6 @@ class Inspecting(Protocol):
         """Delete one message. Return False if no message has this sequence number."""
         ...
 
-
-IMPOSSIBLE_SEQUENCE = 1 << 62
-"""A sequence number that no message has. A write that expects it stores nothing, so it can test a permission."""
 
 TOGETHER_S = 1.0
 """The maximum time in seconds until a message that was added to a batch has a result."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any, NamedTuple, TypeVar, cast
+from typing import Annotated, Any, NamedTuple
 
+from .._storage_defaults import REPLICAS, UNLIMITED, default, is_default
 from .._subjects import check_subject
 from .._validation import THRESHOLD, check_duration, check_settings
 from ..errors import ConfigurationError, StorageFailed
@@ -19,7 +20,6 @@ RESERVED = "Nats-"
 MARKER = "Nats-Marker-Reason"
 """The header of the markers that a stream can store in place of expired and purged messages."""
 Headers = Mapping[str, str]
-Number = TypeVar("Number", int, float)
 MAX_BATCH = 1000
 """The maximum number of messages in a batch. This is the limit of nats-server."""
 _UNLIMITED = {"max_bytes": -1, "max_age_s": 0.0, "max_messages": -1, "per_subject": -1}
@@ -28,35 +28,6 @@ _LIMITS = ("max_bytes", "max_age_s", "max_messages", "duplicate_window_s", "repl
 
 class WriteRefused(StorageFailed):
     """The broker has answered with an error, so the request had no effect. A plain `StorageFailed` leaves that open."""
-
-
-class _DefaultInt(int):
-    """An int that `default` has marked."""
-
-
-class _DefaultFloat(float):
-    """A float that `default` has marked."""
-
-
-def default(value: Number) -> Number:
-    """Mark a value as a default, so that an existing stream keeps its own setting.
-
-    The mark survives argument passing and `dataclasses.replace`, but not arithmetic.
-    """
-    return cast("Number", _DefaultInt(value) if isinstance(value, int) else _DefaultFloat(value))
-
-
-ONE = default(1)
-"""The default number of revisions."""
-REPLICAS = default(3)
-"""The default number of replicas. A new stream gets fewer if the broker has too few servers or too little room."""
-STORAGE_S = default(30.0)
-"""The default timeout of a call to storage, in seconds. An election takes up to 10 s, and the majority of a cluster
-pauses for another election when a partition ends."""
-UPLINK_S = 5.0
-"""The timeout that replaces `STORAGE_S` for storage behind an uplink, which may be down for days."""
-UNLIMITED = default(-1)
-FOREVER = default(0.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -189,11 +160,6 @@ class StreamSpec:
         if self.shrink or name == "duplicate_window_s":
             return mine
         return _UNLIMITED[name] if _UNLIMITED.get(name) in (mine, its) else max(mine, its)
-
-
-def is_default(value: float) -> bool:
-    """Return whether `default` has marked a value."""
-    return isinstance(value, _DefaultInt | _DefaultFloat)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Collection
 
+from .._storage_defaults import STORAGE_S
 from ..agents._request_and_gather import Speaker
 from ..errors import NoResponders, NotConnected, Unauthorized
-from ..transports._stream_specs import STORAGE_S
 from ._ballots import Ballot, id_of
 from ._charter import Charter
 from ._codec import ClerkReply, ClerkRequest, DecisionProof, ProposalWithVotes, SignedVote

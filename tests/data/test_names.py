@@ -7,10 +7,11 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Node
-from agentbus.data import Count, ListOwner, TableOwner, _ask, _name_lease, ask, overlap
+from agentbus.data import Count, ListOwner, TableOwner, _ask, ask, overlap
 from agentbus.data._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers
 from agentbus.data._owner_folder import read_records
 from agentbus.errors import AgentBusError, AgentStopped, Busy, ConfigurationError, NoResponders
+from agentbus.storage.leases import _name_lease
 from agentbus.storage.leases._leader_election import open_election_bucket
 from agentbus.testing import Simulation
 from tests.nats_server import NatsServer

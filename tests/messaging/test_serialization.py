@@ -11,6 +11,7 @@ from google.protobuf.descriptor_pb2 import UninterpretedOption
 from hypothesis import given
 from hypothesis import strategies as st
 
+from agentbus._strings import clip
 from agentbus.errors import DefinitionError, HandlerFailed, SchemaMismatch
 from agentbus.messaging._frames import SingleFrames
 from agentbus.messaging._serialization import (
@@ -20,7 +21,6 @@ from agentbus.messaging._serialization import (
     MessageId,
     RequestOptions,
     as_error,
-    clip,
     decode_frame,
     encode_frame,
     full_name,

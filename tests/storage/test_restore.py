@@ -9,11 +9,11 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from structlog.testing import capture_logs
 
 from agentbus import Node
+from agentbus._storage_defaults import IMPOSSIBLE_SEQUENCE
 from agentbus.errors import Conflict, StorageFailed
 from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.transport import StreamSpec
-from agentbus.transports._interface import IMPOSSIBLE_SEQUENCE
 from agentbus.transports.nats import NatsTransport
 from tests.nats_server import NatsServer, free_port
 from tests.waiting import until

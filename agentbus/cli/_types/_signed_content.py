@@ -12,8 +12,8 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from agentbus._terminal_escaping import printable
 from agentbus.errors import SchemaMismatch
-from agentbus.observability._terminal_escaping import printable
 
 from ._message_decoding import DecodedMessage, Field, Fields
 from ._message_type_registry import KnownTypes

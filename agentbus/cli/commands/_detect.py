@@ -26,8 +26,8 @@ from itertools import chain, islice
 from math import isfinite
 from typing import TextIO, cast
 
+from agentbus._terminal_escaping import json_text
 from agentbus.detection.detectors import DETECTORS, make
-from agentbus.observability._terminal_escaping import json_text
 from agentbus.tables import (
     NOTHING,
     SEPARATORS,

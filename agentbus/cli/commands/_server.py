@@ -28,9 +28,9 @@ from time import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from agentbus._terminal_escaping import shell_word
 from agentbus.errors import ServerFailed
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder

@@ -17,8 +17,8 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from agentbus._subjects import check_name
+from agentbus._terminal_escaping import listed_name
 from agentbus.errors import AgentNotFound
-from agentbus.observability._terminal_escaping import listed_name
 
 from .. import _output as output
 from .._broker_connection import a_node

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
+from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, default
 from ..._subjects import check_name
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
@@ -16,8 +17,7 @@ from ...messaging._serialization import Cause, sender_of
 from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...storage._store_access import get_confirmed
-from ...transports._interface import IMPOSSIBLE_SEQUENCE, Transport
-from ...transports._stream_specs import default
+from ...transports._interface import Transport
 from ._account_server import AccountServer
 from ._codec import decode_terms
 from ._local_balance import Accounts, LocalBalance

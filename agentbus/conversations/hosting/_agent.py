@@ -14,9 +14,10 @@ from inspect import isawaitable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, get_args
 
+from ..._strings import in_kebab_case
 from ..._subjects import check_name
 from ..._validation import shown
-from ...agents._agent import Agent, in_kebab_case, set_default_name
+from ...agents._agent import Agent, set_default_name
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, ConfigurationError, DefinitionError, NoResponders

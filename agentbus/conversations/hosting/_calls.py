@@ -7,10 +7,10 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Self
 
+from ..._model_and_tool_metrics import model_call, tool_call
+from ..._strings import clip
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, said
-from ...messaging._serialization import clip
-from ...runtime._model_and_tool_metrics import model_call, tool_call
 from .._budgeted_calls import UsageMeter
 from .._call_recording import act
 from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage

@@ -17,9 +17,9 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Protocol, runtime_checkable
 
+from ..._strings import clip
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
-from ...messaging._serialization import clip
 from .._wire_messages import Ask
 from ..sessions import Session
 from ..sessions._supplied_history import chat_digest

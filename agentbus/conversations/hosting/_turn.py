@@ -19,10 +19,10 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, ClassVar, TypeVar
 
+from ..._abandoned_tasks import let_go
+from ..._strings import clip
 from ...approvals import asks_for, question_of
 from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, said
-from ...messaging._serialization import clip
-from ...runtime._task_errors import let_go
 from ...storage.turns import step_in_pieces
 from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of

@@ -14,6 +14,8 @@ from typing import get_args
 from unicodedata import normalize
 from weakref import WeakKeyDictionary
 
+from ..._model_and_tool_metrics import metered_turn
+from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, default
 from ..._subjects import check_text
 from ...agents._handler_context import Context
 from ...errors import (
@@ -28,13 +30,11 @@ from ...errors import (
 )
 from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
-from ...runtime._model_and_tool_metrics import metered_turn
 from ...storage import Bucket, Delete
 from ...storage._store_access import get_confirmed
 from ...storage.turns._journal_store import JournalStore
 from ...storage.turns._replaying_context import TurnContext
-from ...transports._interface import IMPOSSIBLE_SEQUENCE, Transport
-from ...transports._stream_specs import default
+from ...transports._interface import Transport
 from .._chat_types import Said
 from .._wire_messages import Ask
 from ._codec import decode, decode_head

@@ -16,12 +16,13 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import ContextVar
 from typing import TypeAlias
 
+from ..._model_and_tool_metrics import turn_step
+from ..._strings import clip
 from ...agents._handler_context import Context
 from ...approvals import AwaitedApproval, question_of
 from ...messaging._port_replies import send_note
 from ...messaging._request_call import ON_WAIT, RequestCall
-from ...messaging._serialization import Signs, clip
-from ...runtime._model_and_tool_metrics import turn_step
+from ...messaging._serialization import Signs
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
 """Takes an approval's name, and returns a context that lasts while the person is being asked."""

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
+from ..._abandoned_tasks import let_go
+from ..._model_and_tool_metrics import tool_call
+from ..._strings import clip
 from ...agents._behavior_collection import BRINGS
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, DefinitionError, said
-from ...messaging._serialization import clip
-from ...runtime._model_and_tool_metrics import tool_call
-from ...runtime._task_errors import let_go
 from ...runtime._work_executor import Executor
 from .._chat_types import ToolDefinition
 from ._approval_wait_notices import ToolTimer

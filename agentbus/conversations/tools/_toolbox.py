@@ -10,9 +10,9 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeAlias
 
+from ..._model_and_tool_metrics import tool_call
+from ..._strings import clip
 from ...agents._handler_context import Context
-from ...messaging._serialization import clip
-from ...runtime._model_and_tool_metrics import tool_call
 from .._call_recording import act
 from .._chat_types import Call, ToolDefinition
 from ._codec import NAME

@@ -20,6 +20,7 @@ import numpy as np
 import structlog
 
 from agentbus import Agent, Node, Supervision
+from agentbus._storage_defaults import STORAGE_S
 from agentbus.detection import Detection, WatchConfig, quorum_of
 from agentbus.errors import Conflict
 from agentbus.faults import FAILED, LYING, OVERLOADED, SLOW
@@ -30,7 +31,6 @@ from agentbus.peers import StandingView
 from agentbus.sharding import ShardConfig, ShardJob, ShardWorker
 from agentbus.sharding import local as shards
 from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
-from agentbus.transports._stream_specs import STORAGE_S
 from agentbus.transports.nats import NatsTransport
 
 from .._child_processes import ParentPipe

@@ -13,6 +13,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ..._backoff import backoff_s
+from ..._storage_defaults import STORAGE_S
 from ..._validation import number
 from ...agents._request_and_gather import Speaker
 from ...errors import (
@@ -26,7 +27,6 @@ from ...errors import (
     TooFewReplies,
 )
 from ...messaging._site_placement import hub_storage_hint
-from ...transports._stream_specs import STORAGE_S
 from .._model import Reason, Refusal
 from ._codec import (
     EscrowAnswer,

@@ -13,6 +13,7 @@ from enum import Enum
 from math import isfinite
 from typing import Annotated
 
+from ..._storage_defaults import REPLICAS, default
 from ..._validation import (
     THRESHOLD,
     Above,
@@ -25,7 +26,7 @@ from ..._validation import (
     shown,
 )
 from ...storage.leases._model import LeaseConfig
-from ...transports._stream_specs import MAX_BATCH, REPLICAS, default
+from ...transports._stream_specs import MAX_BATCH
 from .._model import Reason, Refusal, wrong_amount
 
 ROOM = "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change --room LEDGER=SIZE"

@@ -23,8 +23,8 @@ from ..._backoff import backoff_s
 from ..._file_operations import replace_file
 from ..._inspection._problem_definitions import DEFINITIONS
 from ..._inspection._problem_tracking import Problem
+from ..._terminal_escaping import printable
 from ...errors import ConfigurationError
-from ...observability._terminal_escaping import printable
 from ._network import NetworkFacts
 
 Message = dict[str, Any]

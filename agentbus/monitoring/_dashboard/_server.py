@@ -18,9 +18,9 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ..._state_folders import state_home
+from ..._terminal_escaping import json_text
 from ..._web import WebServer, checked_public_url, web_app
 from ...errors import AgentBusError
-from ...observability._terminal_escaping import json_text
 from ...runtime._node import Node
 from ._access import PRIVATE, STATIC, TokenCheck, load_token
 from ._actions import InvalidAction, PageActions

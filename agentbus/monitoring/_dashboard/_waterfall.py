@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, cast
 
 from ..._inspection._queries import CommandConnection
-from ...runtime._model_and_tool_metrics import MAX_STEPS
+from ..._model_and_tool_metrics import MAX_STEPS
 from ._network import ANSWER_S
 
 KINDS = ("model", "tool", "approval")

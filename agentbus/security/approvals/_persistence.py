@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 
+from ..._storage_defaults import default
 from ...agents._handler_context import Context
 from ...approvals import Question
 from ...errors import AgentBusError, Conflict, said
@@ -22,7 +23,6 @@ from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...storage._store_access import get_confirmed
 from ...transports._domains import storage_timeout_s
-from ...transports._stream_specs import default
 from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
 from ._machine import PendingApprovals
 from ._model import Answered, Asked, Call, Decided

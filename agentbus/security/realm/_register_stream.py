@@ -9,8 +9,9 @@ from __future__ import annotations
 import secrets
 from math import ceil
 
+from ..._storage_defaults import FOREVER, default
 from ...transports._interface import Transport
-from ...transports._stream_specs import FOREVER, StreamLimits, StreamSpec, default
+from ...transports._stream_specs import StreamLimits, StreamSpec
 from ._permissions import register_stream
 from ._register_replica import RegisterReplica
 

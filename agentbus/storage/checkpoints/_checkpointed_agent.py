@@ -14,13 +14,13 @@ from typing import ClassVar, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
+from ..._storage_defaults import REPLICAS, default
 from ...agents._agent import Agent, is_singleton
 from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...messaging._site_placement import site_of
 from ...runtime._unsaved_events import PositionedEvents, Progress, UnsavedEvents
-from ...transports._stream_specs import REPLICAS, default
 from .._key_value_bucket import Bucket
 from ._checkpoint_store import AgentCheckpoints
 

@@ -24,10 +24,9 @@ from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
 from ..._backoff import backoff_s
+from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, STORAGE_S, default
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...messaging._site_placement import hub_of
-from ...transports._interface import IMPOSSIBLE_SEQUENCE
-from ...transports._stream_specs import STORAGE_S, default
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from ._model import Holder, LeaseConfig

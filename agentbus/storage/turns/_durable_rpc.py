@@ -17,6 +17,7 @@ from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
 
+from ..._model_and_tool_metrics import turn_outcomes
 from ...agents._agent import Agent
 from ...agents._behavior_collection import Answer, Rpc, add
 from ...agents._behavior_specs import AT_ONCE, Backoff, OnSpec, RpcSpec
@@ -27,7 +28,6 @@ from ...messaging._port_replies import send_note
 from ...messaging._realm_event_history import keep_private
 from ...messaging._serialization import Signs, full_name
 from ...runtime._durable_worker import TURNS_OF
-from ...runtime._model_and_tool_metrics import turn_outcomes
 from .._pending_write import REFUSALS
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn
 from ._journal_reader import BEGUN_S, JournalReader

@@ -6,10 +6,10 @@ import asyncio
 from collections import deque
 from contextlib import suppress
 
+from ..._storage_defaults import default
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...messaging._site_placement import site_of
-from ...transports._stream_specs import default
 from .._key_value_bucket import Bucket
 from .._store_access import entries_confirmed
 from ._journal_writer import TurnJournal, key_of

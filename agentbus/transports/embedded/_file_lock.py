@@ -12,8 +12,8 @@ from pathlib import Path
 from weakref import WeakSet
 
 from agentbus._file_operations import is_file_at, open_locked, unlock
+from agentbus._terminal_escaping import shell_word
 from agentbus.errors import ServerFailed
-from agentbus.observability._terminal_escaping import shell_word
 
 _HELD: WeakSet[ServerLock] = WeakSet()
 """The locks whose descriptors a forked child must close."""

@@ -14,10 +14,11 @@ from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from itertools import islice, zip_longest
 
+from ..._storage_defaults import ONE, is_default
 from ..._subjects import ALL, check_subject, matches
 from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
-from .._stream_specs import ONE, WriteRefused, is_default
+from .._stream_specs import WriteRefused
 
 ENTRY_BYTES = 16
 """The bytes of sequence number and time that a stored message counts in addition to its subject, headers and body."""

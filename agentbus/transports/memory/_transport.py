@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
+from ..._storage_defaults import STORAGE_S
 from ..._subjects import check_sent, check_subject
 from ...errors import AgentBusError, Closed, NotConnected, PayloadTooLarge, StorageFailed
 from .._interface import (
@@ -27,7 +28,7 @@ from .._interface import (
     StreamState,
     Write,
 )
-from .._stream_specs import STORAGE_S, WriteRefused, stamped, stamped_batch
+from .._stream_specs import WriteRefused, stamped, stamped_batch
 from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
 from ._consumer import PullSubscription

@@ -15,10 +15,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ..._backoff import backoff_s
+from ..._storage_defaults import is_default
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamSpec, StreamState
-from .._stream_specs import DetailedPosition, NoConsumer, WriteRefused, is_default
+from .._stream_specs import DetailedPosition, NoConsumer, WriteRefused
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 from ._stream_configuration import configuration_of, needed_changes, spec_of, state_of

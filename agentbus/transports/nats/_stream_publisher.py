@@ -26,8 +26,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from ..._storage_defaults import IMPOSSIBLE_SEQUENCE
 from ...errors import Conflict, NotConnected, StorageFailed
-from .._interface import IMPOSSIBLE_SEQUENCE, TOGETHER_S, Headers, Stored, Write
+from .._interface import TOGETHER_S, Headers, Stored, Write
 from .._stream_specs import MESSAGE_ID, stamped, stamped_batch
 from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream

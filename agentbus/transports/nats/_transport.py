@@ -24,6 +24,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any, cast
 
+from ..._storage_defaults import STORAGE_S
 from ..._subjects import check_name, check_subject
 from ...errors import Closed, Conflict, NotConnected, StorageFailed, Unauthorized
 from ...observability._counters import Outage
@@ -46,7 +47,6 @@ from .._interface import (
     Subscription,
     Write,
 )
-from .._stream_specs import STORAGE_S
 from ._broker_url import Endpoint, servers
 from ._connection import too_large
 from ._domain_access import DomainAccess

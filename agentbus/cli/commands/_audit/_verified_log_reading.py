@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from agentbus._terminal_escaping import shell_word
 from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import (
     NOTE,
@@ -28,7 +29,6 @@ from agentbus.ledger import (
 )
 from agentbus.ledger._log_directory import content_of
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
-from agentbus.observability._terminal_escaping import shell_word
 
 from ... import _output as output
 from ..._error_output import UsageError, printable

@@ -10,13 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from agentbus._terminal_escaping import listed_name
 from agentbus.content._add import Addition, blocks, keep, name_of
 from agentbus.content._car import frame, read_car, write_header
 from agentbus.content._cid import Cid
 from agentbus.content._save_to_disk import check_target, save_stream
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentInvalid
-from agentbus.observability._terminal_escaping import listed_name
 
 from ..._error_output import UsageError
 from ..._output import line, record

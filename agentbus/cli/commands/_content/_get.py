@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from agentbus._state_folders import content_folder
+from agentbus._terminal_escaping import listed_name, shell_word
 from agentbus.content._cid import RAW, Cid, parse_path
 from agentbus.content._dag_pb import read_node
 from agentbus.content._encrypted_files import SealedWalk
@@ -20,7 +21,6 @@ from agentbus.content._group_key_handling import GroupKeyring
 from agentbus.content._public_api import Content
 from agentbus.content._save_to_disk import FOLDERS, TargetDiffers, check_target, kind_of, save
 from agentbus.errors import ContentFailed
-from agentbus.observability._terminal_escaping import listed_name, shell_word
 
 from ..._error_output import UsageError
 from ..._output import line, plain_table, record

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from agentbus._state_folders import content_folder
+from agentbus._terminal_escaping import shell_word
 from agentbus.agents._agent import Agent
 from agentbus.content._add import blocks
 from agentbus.content._cid import Cid, parse_path
@@ -22,7 +23,6 @@ from agentbus.content._store_location_and_limit import content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.observability._terminal_escaping import shell_word
 from agentbus.runtime._node import Node
 
 from ..._common_options import REALM

@@ -9,13 +9,13 @@ import shutil
 from argparse import Namespace
 from contextlib import suppress
 
+from agentbus._terminal_escaping import listed_name
 from agentbus.content._add import pin as keep
 from agentbus.content._cid import Cid
 from agentbus.content._public_api import Content
 from agentbus.content.replicas._replica_store import COPIES
 from agentbus.content.store import RECOVERED, BlockStore, Tree
 from agentbus.errors import ContentNotFound
-from agentbus.observability._terminal_escaping import listed_name
 
 from ..._common_options import REALM
 from ..._output import line, note, plain_table, record

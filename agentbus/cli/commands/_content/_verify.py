@@ -6,10 +6,10 @@ from argparse import Namespace
 from collections.abc import Sequence
 
 from agentbus._state_folders import content_folder
+from agentbus._terminal_escaping import listed_name
 from agentbus.content._public_api import Content
 from agentbus.content.store import Tree
 from agentbus.errors import AgentBusError
-from agentbus.observability._terminal_escaping import listed_name
 
 from ..._output import line, note, record
 from ._local_store import opened, warn, with_node

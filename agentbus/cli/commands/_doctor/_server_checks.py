@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._queries import CommandConnection
+from agentbus._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
-from agentbus.observability._terminal_escaping import shell_command
 from agentbus.transports.nats._transport import NatsTransport
 
 from ._diagnosis import Diagnosis

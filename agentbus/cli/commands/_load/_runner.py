@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from rich.console import Console
 
+from agentbus._terminal_escaping import printable
 from agentbus.load import _report as report
 from agentbus.load._generator import Generator
 from agentbus.load._max_rate_runner import MaxRateResult, MaxRateRunner
@@ -21,7 +22,6 @@ from agentbus.load._pass_fail_thresholds import Condition, read_condition, read_
 from agentbus.load._result import LoadResult
 from agentbus.load._send_rate_profiles import SendRate, read_rate
 from agentbus.load._single_run import LoadPlan, trial
-from agentbus.observability._terminal_escaping import printable
 from agentbus.runtime._shutdown_signals import on_signal
 
 from ... import _output as output

@@ -14,16 +14,9 @@ from pathlib import Path
 import pytest
 import structlog
 
+from agentbus._terminal_escaping import json_text, listed_name, printable, printable_lines, shell_command, shell_word
 from agentbus.observability import _log_setup as logs
 from agentbus.observability._loggers import get_logger, traced
-from agentbus.observability._terminal_escaping import (
-    json_text,
-    listed_name,
-    printable,
-    printable_lines,
-    shell_command,
-    shell_word,
-)
 from tests.observability.test_log_setup import bare_logging
 
 HARMLESS = "Donau\u00addampfer 10.15\u202fAM \u00a0 \U0001f3f4\U000e0067\U000e007f 👩\u200d🔬 \U0001faff \u200f\u05e9"

@@ -10,15 +10,16 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Literal, TypeVar
 
-from ..agents._handler_context import Context
-from ..messaging._bus import Bus
-from ..messaging._realm_event_history import HistoryWriter, keep_private
-from ..messaging._serialization import full_name
-from ..observability._counters import Counters, ModelCounters, RunningTurn, ToolCounters
+from .agents._handler_context import Context
+from .messaging._bus import Bus
+from .messaging._realm_event_history import HistoryWriter, keep_private
+from .messaging._serialization import full_name
+from .observability._counters import AgentStatistics, Counters, ModelCounters, RunningTurn, ToolCounters
+from .runtime._agent_statistics import StatisticsSources
 
 # pyright: reportPrivateUsage=false
 
@@ -126,29 +127,29 @@ class AgentMeters:
         self.outcomes: dict[str, Counters] = {}
         self.turns: dict[tuple[int, int], MeteredTurn] = {}
 
-    def running(self) -> tuple[RunningTurn, ...]:
-        """Return the oldest running turns."""
+    def add_to(self, statistics: AgentStatistics) -> AgentStatistics:
+        """Add the counters of tools and models, and the oldest running turns."""
         oldest = islice(self.turns.values(), MAX_LISTED)
-        return tuple(RunningTurn(turn.id, turn.name, turn.session, turn.durable, turn.started_s) for turn in oldest)
+        return replace(
+            statistics,
+            tools={name: replace(counters) for name, counters in self.tools.items()},
+            models={name: replace(counters) for name, counters in self.models.items()},
+            turns=tuple(RunningTurn(turn.id, turn.name, turn.session, turn.durable, turn.started_s) for turn in oldest),
+        )
 
-    def steps_of(self, turn_id: str) -> dict[str, object]:
-        """Return the steps of a running turn and its duration so far, or nothing if it does not run here."""
+    def details(self, query: str) -> dict[str, object]:
+        """Return the steps and the duration of the running turn whose id is `query`, or nothing if there is none."""
         for turn in self.turns.values():
-            if turn.id == turn_id:
+            if turn.id == query:
                 return turn.step_details() | {"duration_s": asyncio.get_running_loop().time() - turn.began_s}
         return {}
 
 
-class NodeMeters(dict[str, AgentMeters]):
-    """The measurements of a node's agents, by name: ``bus.shared(NodeMeters)``."""
+class CallTracing:
+    """Holds the tracer of a node's turns, tools and models: ``bus.shared(CallTracing)``."""
 
     def __init__(self, _bus: Bus) -> None:
-        super().__init__()
         self.tracer: CallTracer | None = None
-
-    def __missing__(self, agent: str) -> AgentMeters:
-        self[agent] = AgentMeters()
-        return self[agent]
 
 
 def turn_outcomes(ctx: Context, behavior: str) -> Counters:
@@ -295,7 +296,7 @@ def _counted(ctx: Context, call: MeteredCall, counters: ToolCounters | ModelCoun
 
 @contextmanager
 def _traced(ctx: Context, call: MeteredCall) -> Generator[None]:
-    tracer = ctx._host.port.bus.shared(NodeMeters).tracer
+    tracer = ctx._host.port.bus.shared(CallTracing).tracer
     with tracer(ctx, call) if tracer is not None else nullcontext():
         try:
             yield
@@ -305,7 +306,10 @@ def _traced(ctx: Context, call: MeteredCall) -> Generator[None]:
 
 
 def _meters(ctx: Context) -> AgentMeters:
-    return ctx._host.port.bus.shared(NodeMeters)[ctx._host.name]
+    sources, name = ctx._host.port.bus.shared(StatisticsSources), ctx._host.name
+    if not isinstance(meters := sources.get(name), AgentMeters):
+        meters = sources[name] = AgentMeters()
+    return meters
 
 
 def _named(counters: dict[str, C], name: str, kind: type[C]) -> C:

@@ -13,13 +13,14 @@ import secrets
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 
-from ..agents._handler_context import Context
-from ..errors import Busy, ConfigurationError, Conflict, NotConnected, StorageFailed, Unauthorized
-from ..messaging._site_placement import site_of
-from ..storage._key_value_bucket import Bucket
-from ..storage.leases import Holder, Lease, Leases
-from ..storage.leases._codec import decode
-from ..storage.leases._leader_election import BUCKET, CONFIG, open_election_bucket
+from ...agents._handler_context import Context
+from ...errors import Busy, ConfigurationError, Conflict, NotConnected, StorageFailed, Unauthorized
+from ...messaging._site_placement import site_of
+from .._key_value_bucket import Bucket
+from ._codec import decode
+from ._leader_election import BUCKET, CONFIG, open_election_bucket
+from ._model import Holder
+from ._service import Lease, Leases
 
 PROBE_S = 2.0
 """How long a server without JetStream gets to reach the storage of another server."""

@@ -1,0 +1,18 @@
+"""Conversions of strings that several packages need."""
+
+from __future__ import annotations
+
+import re
+
+_WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+
+
+def clip(text: str, limit: int = 2000) -> str:
+    """Truncate a string to `limit` characters with an ellipsis, and replace lone surrogates, which protobuf rejects."""
+    short = text if len(text) <= limit else f"{text[: limit - 1]}…"
+    return short.encode("utf-8", "replace").decode("utf-8")
+
+
+def in_kebab_case(name: str) -> str:
+    """Converts ``HTTPProbe`` or ``http_probe`` to ``http-probe``."""
+    return _WORD.sub("-", name).replace("_", "-").strip("-").lower()
