@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from . import membership
+from ._lowlevel import HealingHooks, bus_of
 from .agents._agent import Agent
 from .agents._decorators import every, on_start
-from .agents._handler_context import Context, bus_of
-from .agents._healing_hooks import HealingHooks
+from .agents._handler_context import Context
 from .detection import Detection, WatchConfig, quorum_of
 from .errors import ConfigurationError, Unauthorized
 from .healing import Action, Healer, Healing, HealingConfig, Known, Policy, Rehost, Trouble

@@ -43,3 +43,5 @@ FORGOTTEN_S = 60.0
 """TTL of the deletion marker that replaces a purge when the node's role may not purge."""
 IMPOSSIBLE_SEQUENCE = 1 << 62
 """A sequence number that no message has. A write that expects it stores nothing, so it can test a permission."""
+GATEWAY_BUCKET = "agentbus-gateway"
+"""The bucket that every realm has for its gateways. Each agent may write the keys under its own name."""

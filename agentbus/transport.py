@@ -4,6 +4,8 @@
 from .transports._interface import *  # noqa: F403
 
 __all__ = [
+    "MAX_BATCH",
+    "NO_RESPONDERS",
     "Confirming",
     "ConsumerSpec",
     "Consumption",
@@ -15,8 +17,6 @@ __all__ = [
     "JobView",
     "LinkState",
     "LinkWatcher",
-    "MAX_BATCH",
-    "NO_RESPONDERS",
     "Opened",
     "Position",
     "Receiver",

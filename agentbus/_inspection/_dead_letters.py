@@ -20,6 +20,8 @@ from ..messaging._dead_letters import DeadLetter
 from ..messaging._inbound_message import is_json
 from ..messaging._serialization import LARGE_TYPE, SEALED, Frame, decode_frame
 from ..runtime._node import Node
+from ..transports._interface import Inspecting, StreamState
+from ..transports.nats._jetstream import STREAM_MISSING, ApiError
 
 PAGE = 256
 """The number of dead letters per read. It is limited because each letter contains its event."""
@@ -41,6 +43,17 @@ async def all_letters(node: Node, *, after: int = 0) -> AsyncIterator[DeadLetter
         for letter in page:
             yield letter
         after = page[-1].number
+
+
+async def dead_letter_state(node: Node) -> StreamState | None:
+    """Return the state of the stream of dead letters, or None if the realm has no such stream yet."""
+    assert isinstance(node.transport, Inspecting)
+    try:
+        return await node.transport.stream_state(node.streams.dead)
+    except ApiError as error:
+        if error.number != STREAM_MISSING:
+            raise
+        return None
 
 
 def durable_of(letter: DeadLetter) -> str:

@@ -508,9 +508,9 @@ class Context(Speaker):
         return inbound.received_s + deadline / 1000 - self.now() if deadline else None
 
 
-def bus_of(ctx: Context) -> Bus:
-    """Return the bus of a context's node. The services of agentbus keep their per-node state there."""
-    return ctx._port().bus  # pyright: ignore[reportPrivateUsage]
+def bus_of(speaker: Speaker) -> Bus:
+    """Return the node's connection, which has its clock, its subjects and its guard."""
+    return speaker._port().bus  # pyright: ignore[reportPrivateUsage]
 
 
 def host_of(ctx: Context) -> AgentView:

@@ -55,6 +55,15 @@ class DecisionRecord(NamedTuple):
     what: str
     facts: dict[str, Any]
 
+    @property
+    def job(self) -> str:
+        """The job's id, as logs and errors show it."""
+        return job_id(self.key)
+
+    def as_json(self, node: str) -> bytes:
+        """Encode the decision as a node sends it in reply to a query."""
+        return written(node, self)
+
 
 _Kept = tuple[JobKey, int, str, str, tuple[str, ...], tuple[Any, ...]]
 

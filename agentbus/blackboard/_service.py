@@ -7,12 +7,12 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import ClassVar, cast
 
-from ..agents._agent import Agent, present
+from .._lowlevel import full_name, present
+from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
-from ..messaging._serialization import full_name
 from ._codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status
 from ._config import BlackboardConfig, lan
 from ._crdt import Board

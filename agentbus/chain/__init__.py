@@ -18,4 +18,4 @@ from ._client import Chain
 from ._payment_channels import Reclaimed, reclaim
 from ._payments import ChainPayments
 
-__all__ = ["Chain", "Anchor", "ChainPayments", "reclaim", "Reclaimed"]
+__all__ = ["Anchor", "Chain", "ChainPayments", "Reclaimed", "reclaim"]

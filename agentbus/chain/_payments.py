@@ -13,8 +13,8 @@ from math import ceil, inf
 from pathlib import Path
 
 from .._backoff import backoff_s
+from .._lowlevel import Speaker
 from ..agents._handler_context import Context
-from ..agents._request_and_gather import Speaker
 from ..errors import Busy, ChainFailed, ChainUnavailable, ConfigurationError, UnknownTab, said
 from ..hire import Listing, Payee, Payment, TabTerms
 from ..hire._model import check_amount

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 
-from ..messaging._sending_port import Port
+from .._lowlevel import Port
 from ._cid import RAW, Cid
 from ._dag_pb import read_node
 from ._encrypted_files import SealedWalk

@@ -13,13 +13,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from .._lowlevel import Bus
+from .._lowlevel.frames import ContentPending, LargeMessage
+from .._lowlevel.storage import DomainTransport, DurableStreams, makes_streams
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull, Unauthorized
-from ..messaging._bus import Bus
-from ..messaging._durable_streams import DurableStreams
-from ..messaging._serialization import LargeMessage
-from ..messaging._site_streams import ContentPending
-from ..transports._domains import DomainTransport
-from ..transports._interface import RestrictedTransport
 from ._file_dag import FileBuilder
 
 HEAD = 1024
@@ -95,7 +92,7 @@ class DurablePayloadStore:
     @property
     def _may_purge(self) -> bool:
         transport = self._bus.transport
-        return not isinstance(transport, RestrictedTransport) or transport.makes_streams
+        return makes_streams(transport)
 
     async def _made_room(self) -> bool:
         """Purge the payloads of deleted events, if this node is allowed to. Return whether any were purged."""

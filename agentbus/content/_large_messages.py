@@ -11,10 +11,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from .._lowlevel import Port
+from .._lowlevel.frames import LargeMessage
+from .._lowlevel.storage import DurableStreams
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnected
-from ..messaging._durable_streams import DurableStreams
-from ..messaging._sending_port import Port
-from ..messaging._serialization import LargeMessage
 from ._add import Addition, add
 from ._cid import Cid
 from ._file_dag import FileWalk

@@ -8,13 +8,11 @@ import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from .._lowlevel import Bus, Port, get_logger
+from .._lowlevel.frames import Inbound
 from .._state_folders import content_folder
 from .._subjects import check_name
 from ..errors import Closed, ConfigurationError, ContentInvalid, SubjectError
-from ..messaging._bus import Bus
-from ..messaging._inbound_message import Inbound
-from ..messaging._sending_port import Port
-from ..observability._loggers import get_logger
 from ._access_checks import living
 from ._group_key_handling import Hosted
 from ._store_location_and_limit import content_limit

@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from .._lowlevel import Port
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
-from ..messaging._sending_port import Port
 from ._access_checks import wider_access
 from ._add import Addition, add, add_stream, address_of, check_source, in_own_thread, name_of, pin
 from ._block_loader import BlockLoader, leased

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
+from .._lowlevel import Handling
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
 from ._chat_types import (
@@ -121,7 +122,7 @@ class OwnBudgetContext(Context):
     __slots__ = ("_turn",)
 
     def __init__(self, turn: Context) -> None:
-        super().__init__(turn._host)  # pyright: ignore[reportPrivateUsage]
+        super().__init__(Handling(turn).host)
         self._turn = turn
 
     def _remaining_s(self) -> float | None:

@@ -10,45 +10,15 @@ characters of the arguments and up to 500 of the result.
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Generator, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 
+from .._lowlevel import record_activity
 from .._model_and_tool_metrics import call_elsewhere, model_call
 from .._strings import clip
 from ..agents._handler_context import Context
-from ..bidding._job_records import JobRecords
-from ..messaging._serialization import Cause, Frame
 from ._chat_types import AnswerPiece, Provider, Said, ToolDefinition, Usage
-
-LONGEST = 100
-"""Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
-
-
-@contextmanager
-def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]]:
-    """Record the activity in the block when the block ends.
-
-    Args:
-        ctx: The context of the message being handled.
-        what: A description of the activity.
-        facts: Details to record. The block may add more. If it raises, the exception type is added.
-    """
-    bus, (hops, cause) = ctx._port().bus, ctx._cause()  # pyright: ignore[reportPrivateUsage]
-    number, at_us = bus.take_numbers(1), bus.clock_us()
-    try:
-        yield facts
-    except BaseException as error:
-        facts["error"] = type(error).__name__ if isinstance(error, Exception) else "cancelled"
-        raise
-    finally:
-        description = ", ".join([what, *(f"{name} {fact}" for name, fact in facts.items())])
-        subject = f"{bus.subjects.realm}.does.{clip(description, LONGEST)}"
-        causes = [(cause, 1)] if isinstance(cause, Cause) else []
-        bus.causes.sent(subject, Frame("", ctx.me, bus.epoch, hops, number, at_us, [b""], causes=causes))
-        facts["message"] = ctx.message_id
-        key = (ctx.me, bus.epoch, number)
-        bus.shared(JobRecords).decisions.note(ctx.log, key, ctx.me, what, tuple(facts), tuple(facts.values()), at_us)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +32,7 @@ class ActivityRecorder:
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`."""
-        with act(self.ctx, "asks its model") as facts:
+        with record_activity(self.ctx, "asks its model") as facts:
             async with aclosing(self.model.chat(messages, offers, longest)) as pieces:
                 async for piece in pieces:
                     if isinstance(piece, Usage):

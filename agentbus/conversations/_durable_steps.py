@@ -10,11 +10,11 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Any
 
+from .._lowlevel import node_local
+from .._lowlevel.storage import JournalStore, TurnContext
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
 from ..storage.turns import step_in_pieces
-from ..storage.turns._journal_store import JournalStore
-from ..storage.turns._replaying_context import TurnContext
 from ._chat_types import AnswerPiece, AnswerProgress, Call, Extra, Provider, Said, ToolDefinition, Usage, bytes_of, head
 from ._history_repair import withholding
 from ._remote_errors import KINDS, own_errors
@@ -102,7 +102,7 @@ async def goes_on(ctx: Context) -> bool:
 
 
 def _shelf(ctx: Context) -> JournalStore:
-    return ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
+    return node_local(ctx, JournalStore)
 
 
 class _Allowance:

@@ -6,9 +6,9 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from ..agents._handler_context import Context, host_of
-from ..messaging._serialization import full_name, parse_json
-from ..storage.turns._replaying_context import TurnContext
+from .._lowlevel import Handling, full_name, parse_json
+from .._lowlevel.storage import TurnContext
+from ..agents._handler_context import Context
 from ._wire_messages import Ask, CallTool
 
 M = TypeVar("M", bound=Message)
@@ -16,9 +16,10 @@ M = TypeVar("M", bound=Message)
 
 def handled(ctx: Context, kind: type[M]) -> M | None:
     """Return the context's request as it arrived, or None if it has another type."""
-    inbound, index = ctx._inbound, ctx._index  # pyright: ignore[reportPrivateUsage]
+    handling = Handling(ctx)
+    inbound, index = handling.inbound, handling.index
     if isinstance(ctx, TurnContext):
-        types = {spec.name: full_name(spec.type) for spec in host_of(ctx).behaviors.rpc}
+        types = {spec.name: full_name(spec.type) for spec in handling.host.behaviors.rpc}
         return kind.FromString(ctx.request_bytes) if types.get(ctx.behavior) == full_name(kind) else None
     if inbound is None or inbound.frame.type != full_name(kind):
         return None

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Generic, TypeVar, overload
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
+from .._lowlevel import node_local
 from .._strings import clip
 from .._subjects import check_name
 from .._validation import shown
@@ -243,7 +244,7 @@ class Model(models.Model, HostedModel):
     def _turn(
         self, session: Session, settings: Mapping[str, Any] | None, schema: Mapping[str, Any] | None = None
     ) -> ToolLoop:
-        windows = session.ctx._port().bus.shared(_Windows)  # pyright: ignore[reportPrivateUsage]
+        windows = node_local(session.ctx, _Windows)
         window = windows.setdefault(self, ContextWindow(self.context, self.longest))
         plain = Options(settings=self.settings, timeout_s=self.timeout_s)
         chosen = replace(plain, settings={**self.settings, **check_settings(settings)}, schema=schema)
@@ -272,10 +273,10 @@ class Model(models.Model, HostedModel):
                 f"{self!r} refers to a model that another agent hosts, so it cannot be hosted itself. Host a model "
                 'such as Model("gpt-x")'
             )
-        await ctx._port().bus.shared(OpenModels).of(self).prepare()  # pyright: ignore[reportPrivateUsage]
+        await node_local(ctx, OpenModels).of(self).prepare()
 
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
-        model = ctx._port().bus.shared(OpenModels).of(self)  # pyright: ignore[reportPrivateUsage]
+        model = node_local(ctx, OpenModels).of(self)
         api = "agentbus" if self.function else "openai"
         metered = MeteredProvider(_ConfiguredProvider(model, options), ctx, self.name or "model", self.price, api=api)
         budgeted = BudgetedProvider(metered, ctx, session, self.budget, self.price, self.longest, turn)

@@ -25,7 +25,7 @@ from .tools import Toolbox, toolbox
 from .tools._tool_call_approval import lasting, together
 from .tools._toolbox import Given
 
-__all__ = ["ROUNDS", "SUMMARIZE", "TurnModels", "ToolLoop", "talk"]
+__all__ = ["ROUNDS", "SUMMARIZE", "ToolLoop", "TurnModels", "talk"]
 
 ROUNDS = 32
 """Maximum consecutive rounds of tool calls before the model must answer."""

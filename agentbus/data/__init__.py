@@ -23,18 +23,18 @@ from ._table_owner import TableOwner
 from ._terms import Terms
 
 __all__ = [
+    "Beacon",
+    "Count",
+    "GenomeOwner",
+    "Histogram",
+    "ListOwner",
+    "Mean",
+    "Statistic",
+    "Sum",
     "TableOwner",
     "Terms",
     "ask",
     "margin_of",
-    "Count",
-    "Sum",
-    "Mean",
-    "Histogram",
-    "Statistic",
-    "ListOwner",
     "overlap",
-    "GenomeOwner",
-    "Beacon",
     "run_at",
 ]

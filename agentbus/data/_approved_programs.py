@@ -10,21 +10,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
+from .._lowlevel import full_name
+from .._lowlevel.security import OwnApprovalDesk
 from ..agents._handler_context import Context
 from ..approvals import Question
-from ..errors import AgentBusError, Busy, ContentFailed, Refused, StorageFailed, said
+from ..errors import ContentFailed, Refused, StorageFailed, said
 from ..hire._provider import MAX_PROGRAM
 from ..hire._sandbox import Outcome, require_wasmtime, run_wasm
-from ..messaging._serialization import full_name
-from ..security.approvals._codec import encode_decided
-from ..security.approvals._machine import PendingApprovals
-from ..security.approvals._model import Asked, Decided, Gone, Refusal
-from ..security.approvals._pending_call_conversion import call_for, error_of, facts, waiting
-from ..security.approvals._signatures import Approvers, verified_answer
-from ._codec import AnswerReply, AnswerRequest, ProgramOutput, ReleaseOutput, RunAtData, WaitingReply
+from ._codec import ProgramOutput, ReleaseOutput, RunAtData
 from ._owner_folder import OwnerFolder
 from ._run_at import DEADLINE_S
 
@@ -40,11 +35,9 @@ class ApprovedPrograms:
 
     def __init__(self, approvers: Sequence[str], table: bytes, folder: OwnerFolder, fuel: int, memory: int) -> None:
         require_wasmtime()
-        self._approvers = Approvers(approvers)
+        self.desk = OwnApprovalDesk(approvers)
         self._arguments = (table, fuel, memory, MAX_OUTPUT)
         self._folder = folder
-        self._pending = PendingApprovals()
-        self._decisions: dict[str, asyncio.Future[tuple[Decided, AnswerRequest]]] = {}
         self._turn = asyncio.Lock()
 
     async def run(self, address: str, ctx: Context) -> ProgramOutput:
@@ -64,25 +57,6 @@ class ApprovedPrograms:
         await self._approval("output", ReleaseOutput(id=name), ctx, program=address, id=name)
         return ProgramOutput(output=outcome.output, failure=outcome.trap)
 
-    def waiting(self, call: str, ctx: Context) -> WaitingReply:
-        """List the waiting approvals, or return the approval with this id."""
-        return waiting(self._pending, call, ctx)
-
-    def take_answer(self, request: AnswerRequest, ctx: Context) -> AnswerReply:
-        """Verify an approver's answer, and pass it to the waiting request."""
-        try:
-            about = verified_answer(request.signed, request.key).about
-            if (about.node, about.agent) != (ctx.node, ctx.me):
-                return AnswerReply(node=ctx.node)
-            for effect in self._pending.handle(self._approvers.answered(request, ctx.realm, ctx.clock()), ctx.now()):
-                if isinstance(effect, Refusal):
-                    raise Refused(effect.text)
-                if isinstance(effect, Decided) and not (decision := self._decisions[about.id]).done():
-                    decision.set_result((effect, request))
-        except AgentBusError as error:
-            return AnswerReply(node=ctx.node, here=True, error=type(error).__name__, text=said(error))
-        return AnswerReply(node=ctx.node, here=True)
-
     async def _approval(self, kind: str, shown: RunAtData | ReleaseOutput, ctx: Context, **fields: str) -> None:
         """Wait for an approver, and record the decision. The node cancels the wait at the asker's deadline."""
         wait_s = DEADLINE_S if ctx.deadline_s is None else ctx.deadline_s
@@ -97,22 +71,11 @@ class ApprovedPrograms:
             wait_s=wait_s,
             origin=ctx.origin,
         )
-        call = call_for(question, ctx, ctx.now() + wait_s)
-        for effect in self._pending.handle(Asked(call), ctx.now()):
-            raise (error_of(effect) if isinstance(effect, Decided) else None) or Busy("too many programs are waiting")
-        decision = self._decisions[call.about.id] = asyncio.get_running_loop().create_future()
-        ctx.log.info("approval needed", **facts(call))
-        try:
-            decided, proof = await decision
-        finally:
-            del self._decisions[call.about.id]
-            self._pending.handle(Gone(call.about.id), ctx.now())
-        fields |= {"outcome": decided.outcome.value, "by": decided.by, "reason": decided.reason}
-        await ctx.work(partial(self._folder.append, kind, ctx.sender, ctx.clock(), **fields))
-        with suppress(AgentBusError):  # This event is for audit logs. The folder has the record that counts.
-            await ctx.publish(encode_decided(decided, int(ctx.clock() * 1e6), proof), topic=question.approval)
-        if error := error_of(decided):
-            raise error
+
+        async def record(**decision: str) -> None:
+            await ctx.work(partial(self._folder.append, kind, ctx.sender, ctx.clock(), **fields, **decision))
+
+        await self.desk.approve(question, ctx, record)
 
 
 async def _read_program(address: str, ctx: Context) -> bytes:

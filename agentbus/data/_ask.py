@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 from math import ceil, hypot
 from typing import TypeVar
 
+from .._lowlevel import Speaker, logger_of
 from .._subjects import check_name
 from .._validation import count, listed, shown, text
-from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationError, NoResponders, Refused, SchemaMismatch
 from ._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers, read_columns, write_columns
 from ._noise import margin_factor, scales
@@ -144,7 +144,7 @@ async def margin_of(
     """
     margin, warnings = await dry_run(node, question, epsilon, to, rows, timeout_s)
     for warning in warnings:
-        node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
+        logger_of(node).warning(warning)
     return margin
 
 

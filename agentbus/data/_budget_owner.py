@@ -8,11 +8,12 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict
 from typing import ClassVar
 
-from ..agents._agent import Agent, kept
+from .._lowlevel import bus_of, kept
+from .._lowlevel.storage import NameLease
+from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, Refused, SchemaMismatch, StorageFailed
-from ..storage.leases._name_lease import NameLease
 from ._audit_counts import AuditCounts
 from ._csv_file import Summary
 from ._owner_folder import OwnerFolder, Record
@@ -21,7 +22,7 @@ from ._terms import check_asker
 
 def warn_of_unverified_askers(ctx: Context) -> None:
     """Log a warning if the node cannot verify the names of senders."""
-    if ctx._port().bus.guard is None:  # pyright: ignore[reportPrivateUsage]
+    if bus_of(ctx).guard is None:
         ctx.log.warning("this node has no identity, so anybody can use the name of an asker")
 
 

@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from typing import ClassVar
 
+from .._lowlevel import kept
 from .._validation import count, text
-from ..agents._agent import kept
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from math import inf
 
+from .._lowlevel import Speaker
 from .._validation import check_duration, number, shown, text
-from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, HandlerFailed
 from ._codec import ProgramOutput, RunAtData
 

@@ -18,8 +18,8 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+from .._lowlevel import Speaker, logger_of
 from .._validation import listed, shown, text
-from ..agents._request_and_gather import Speaker
 from ..errors import BudgetExceeded, ConfigurationError, Refused, SchemaMismatch
 from ._ask import check_unique
 from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
@@ -149,7 +149,7 @@ async def overlap(node: Speaker, entries: Iterable[str], *, to: str, timeout_s: 
     if marked := len(MARKERS & ours.keys()):  # They are sent, because the owner may have NA as a real entry.
         warnings.append(f"{marked} of the entries are words such as NULL, which owners ignore. Remove them")
     for warning in warnings:
-        node._logger().warning(warning)  # pyright: ignore[reportPrivateUsage]
+        logger_of(node).warning(warning)
     began_s = asyncio.get_running_loop().time()
     offer = await node.request(DescribeData(entries=len(ours)), DataOffer, to=text("to", to), timeout_s=timeout_s)
     if offer.kind != "list":

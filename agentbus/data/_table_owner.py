@@ -10,9 +10,8 @@ from collections.abc import AsyncIterator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from .._lowlevel import AT_ONCE, kept
 from .._validation import count, shown
-from ..agents._agent import kept
-from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, ConfigurationError, Refused
@@ -167,12 +166,12 @@ class TableOwner(BudgetOwner):
         """List the programs and results that wait for approval."""
         if self._programs is None:
             return WaitingReply(realm=ctx.realm, node=ctx.node)
-        return self._programs.waiting(request.id, ctx)
+        return self._programs.desk.waiting(request.id, ctx)
 
     @rpc(AnswerRequest, AnswerReply, unsigned="allow")  # The answer has its own signature.
     async def take_approval(self, request: AnswerRequest, ctx: Context) -> AnswerReply:
         """Process an approver's signed answer."""
-        return AnswerReply(node=ctx.node) if self._programs is None else self._programs.take_answer(request, ctx)
+        return AnswerReply(node=ctx.node) if self._programs is None else self._programs.desk.take_answer(request, ctx)
 
     def _left(self) -> int:
         return max(0, self._terms.budget - self._spent)

@@ -9,7 +9,8 @@ from typing import Any, Protocol
 
 from structlog.typing import FilteringBoundLogger
 
-from ..agents._agent import Agent, present
+from .._lowlevel import present
+from ..agents._agent import Agent
 from ..peers import PeerId
 from ._config import DetectionConfig
 from .verdicts._model import Case, Finding, Reproduce

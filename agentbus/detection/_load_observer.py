@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from math import inf
 
+from .._lowlevel.telemetry import AgentStatistics
 from .._peer_roles import is_service
 from ..agents._handler_context import Context
 from ..faults import SLOW
-from ..observability._counters import AgentStatistics
 from ..peers import PeerId
 from ._codec import LoadReport, Probe, ProbeEcho, from_report, to_report
 from ._monitor_ring import monitors_of

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
+from .._lowlevel import HealingHooks, node_local
 from .._subjects import node_of
 from .._validation import number
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
-from ..agents._handler_context import Context, bus_of
-from ..agents._healing_hooks import HealingHooks
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
@@ -229,14 +229,14 @@ class Detection(Agent):
         self._reproductions = AccusationChecker(
             reproducers, self.config, ctx.log, lambda case: quorum.needed(case, ctx.now()), self._found
         )
-        hooks = bus_of(ctx).shared(HealingHooks)
+        hooks = node_local(ctx, HealingHooks)
         hooks.detect_with(self.accuse, reproducers.keys(), self.config.evidence_bytes)
         hooks.trusted = self._trusted
 
     @on_stop
     async def close(self, ctx: Context) -> None:
         """Cancel the running checks."""
-        hooks = bus_of(ctx).shared(HealingHooks)
+        hooks = node_local(ctx, HealingHooks)
         hooks.detect_with(None)
         hooks.trusted = None
         if self._reproductions is not None:

@@ -25,6 +25,8 @@ from mcp.client.auth import OAuthFlowError
 from mcp.client.oauth import OAuthError, OAuthUnavailableError
 
 from .._backoff import backoff_s
+from .._lowlevel import site_of
+from .._lowlevel.storage import get_confirmed
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
@@ -38,9 +40,7 @@ from ..conversations.sessions._supplied_history import (
     with_transcript,
 )
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, Unauthorized
-from ..messaging._site_placement import site_of
 from ..storage import Bucket
-from ..storage._store_access import get_confirmed
 from ._a2a_remote_task import RemoteTask
 from ._external import (
     CONNECT_S,

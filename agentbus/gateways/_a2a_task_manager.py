@@ -22,13 +22,13 @@ from typing import Any, cast
 from a2a import types as a2a
 from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
 
+from .._lowlevel.frames import ON_WAIT
+from .._lowlevel.storage import get_confirmed
 from ..agents._handler_context import Context
 from ..approvals import question_of
 from ..conversations import Part
 from ..errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, PayloadTooLarge, TurnCancelled, said
-from ..messaging._request_call import ON_WAIT
 from ..storage import Bucket, Delete, Entry, Put
-from ..storage._store_access import get_confirmed
 from ..storage.turns import TurnInterrupted, TurnNotFound
 from ._a2a_task import ENDED, LiveTask, final_status, status_of
 from ._calls import Call

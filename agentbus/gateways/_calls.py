@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from .._lowlevel import AnswerControl
 from ..agents._streamed_replies import Answer
 from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
@@ -66,7 +67,7 @@ class Call(Generic[R]):
         self, answer: Answer[R], drain: Drain | None = None, storage: Sequence[_StorageUse | _TurnUse] = ()
     ) -> None:
         self._answer, self._drain, self._storage = answer, drain, storage
-        self._requests: list[Any] = []
+        self._requests: Sequence[Any] = ()
         self._reserved: list[_StorageUse | _TurnUse] = []
 
     async def __aenter__(self) -> Self:
@@ -81,7 +82,7 @@ class Call(Generic[R]):
         except BaseException:
             self._release()
             raise
-        self._requests = self._answer._calls  # pyright: ignore[reportPrivateUsage]
+        self._requests = AnswerControl(self._answer).requests
         return self
 
     async def __aexit__(self, *_: object) -> None:

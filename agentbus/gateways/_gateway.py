@@ -9,21 +9,20 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing
 from math import inf
 from pathlib import Path
-from typing import cast
 
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute
 
+from .._lowlevel import Handling
 from .._subjects import check_name
 from .._validation import count, names
 from .._web import WebServer, checked_origin, checked_public_url, error_response, is_loopback, web_app
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, on_stop
-from ..agents._handler_context import Context, host_of
+from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError
-from ..runtime._agent_view import AgentHost
 from ._a2a_server import a2a_routes
 from ._admission import Admission, Entrance, metadata_route
 from ._calls import CallFactory
@@ -254,8 +253,7 @@ class Gateway(Agent):
     @on_stop
     async def _finish_requests(self, ctx: Context) -> None:
         self._server.stop_listening()
-        drain_s = cast("AgentHost", host_of(ctx))._node.drain_s  # pyright: ignore[reportPrivateUsage]
-        await self._drain.wait(drain_s - MARGIN_S)
+        await self._drain.wait(Handling(ctx).drain_s - MARGIN_S)
 
     async def _open_frontend(self, ctx: Context, registry: ClientRegistry, stack: AsyncExitStack) -> Frontend:
         store, drain = GatewayStore(ctx), Drain()

@@ -27,10 +27,10 @@ from mcp.client.streamable_http import streamable_http_client
 from mcp.shared.exceptions import MCPError, SessionNotFoundError
 
 from .._backoff import backoff_s
+from .._lowlevel import AT_ONCE
+from .._lowlevel.decorators import check_approval
 from .._validation import check_duration
 from ..agents._agent import Agent
-from ..agents._behavior_specs import AT_ONCE
-from ..agents._decorator_validation import check_approval
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, ToolOffer, ToolResult, encode

@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import asyncio
 
+from .._lowlevel import site_of
+from .._lowlevel.storage import DomainTransport, makes_streams
+from .._storage_defaults import GATEWAY_BUCKET
 from ..agents._handler_context import Context
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
 from ..errors import StorageFailed, Unauthorized
-from ..messaging._site_placement import site_of
-from ..security.realm._permissions import GATEWAY_BUCKET
 from ..storage import Bucket
-from ..transports._domains import DomainTransport
-from ..transports._interface import RestrictedTransport
 
 
 class GatewayStore:
@@ -58,7 +57,7 @@ class GatewayStore:
         transport = self._ctx.transport
         try:
             bucket = await self._open(GATEWAY_BUCKET)
-            if not isinstance(transport, RestrictedTransport) or transport.makes_streams or await self._exists():
+            if makes_streams(transport) or await self._exists():
                 return bucket
         except Unauthorized:
             pass

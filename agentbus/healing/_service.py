@@ -15,21 +15,18 @@ from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
 
+from .._lowlevel import HUB, HealingHooks, Withdrawal, bus_of, full_name, node_local, site_of
+from .._lowlevel.storage import DurableStreams, last_confirmed
 from .._peer_roles import fails_over, is_service
 from .._subjects import Subjects, check_name, node_of
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
-from ..agents._handler_context import Context, bus_of
-from ..agents._healing_hooks import HealingHooks
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
 from ..faults import FAILED, PEER_EVENT_KIND_LEFT, Fault, PeerEvent
-from ..messaging._durable_streams import DurableStreams
-from ..messaging._serialization import full_name
-from ..messaging._site_placement import HUB, site_of
 from ..peers import Electorate, Peer, PeerId, Standing
-from ..runtime._withdrawal import Withdrawal
-from ..transports._interface import StreamLimits, last_confirmed
+from ..transports._interface import StreamLimits
 from ._codec import (
     HealingAction,
     PlanReply,
@@ -252,13 +249,13 @@ class Healer(Agent):
         self._knowledge.at_hub = self._knowledge.site == HUB
         self._machine = HealingMachine(ctx.node, self._policy, self._knowledge, self._load)
         bus_of(ctx).standings = self
-        bus_of(ctx).shared(HealingHooks).given_up = partial(self._given_up, ctx)
+        node_local(ctx, HealingHooks).given_up = partial(self._given_up, ctx)
         await self._look(ctx)
 
     @on_stop
     async def _end(self, ctx: Context) -> None:
         if bus_of(ctx).standings is self:
-            bus_of(ctx).standings = bus_of(ctx).shared(HealingHooks).given_up = None
+            bus_of(ctx).standings = node_local(ctx, HealingHooks).given_up = None
         tasks = [*self._tasks, *([self._storing] if self._storing else [])]
         for task in tasks:
             task.cancel()
@@ -399,7 +396,7 @@ class Healer(Agent):
     async def _step(self, event: Event, ctx: Context) -> None:
         effects = self._machine.handle(event, ctx.now())
         if self._knowledge.doubts(ctx.epoch):
-            bus_of(ctx).shared(Withdrawal).start()
+            node_local(ctx, Withdrawal).start()
         for effect in effects:
             await self._do(effect, ctx)
 
@@ -409,7 +406,7 @@ class Healer(Agent):
                 if effect.warning:
                     ctx.log.warning(effect.warning)
                 await self.write(effect.record, ctx)
-                if effect.record.outcome == TRUSTED and (trusted := bus_of(ctx).shared(HealingHooks).trusted):
+                if effect.record.outcome == TRUSTED and (trusted := node_local(ctx, HealingHooks).trusted):
                     await trusted(effect.record.trouble.life.peer)
             case Tell():
                 with suppress(AgentBusError):

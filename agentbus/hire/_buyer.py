@@ -16,13 +16,9 @@ from functools import partial
 from itertools import count
 from typing import Protocol, TypeVar
 
-from .. import _upward as upward
 from .._backoff import backoff_s
-from ..agents._request_and_gather import Speaker
+from .._lowlevel import Speaker
 from ..errors import AgentBusError, NoResponders, SchemaMismatch, UnknownTab
-from ..messaging._sending_port import Port
-from ..messaging._serialization import Cause
-from ..peers import PeerView
 from ._codec import ConfirmTab, TabConfirmed, TabUpdate
 from ._model import Payment, TabTerms
 from ._payments import ChannelPayments, Payments
@@ -36,39 +32,6 @@ CONFIRM_S = 5.0
 """The time limit of one request for an acknowledgement."""
 QUICK_ATTEMPTS = 8
 """How often such a request is sent without a pause, if it reaches other processes of the seller."""
-
-
-class TabSpeaker(Speaker):
-    """Sends on behalf of a node or a context.
-
-    Args:
-        tag: Names the tab of a request. Without a tag the speaker has no deadline, because a buyer must be able to pay
-            after the deadline of the request that it is handling.
-    """
-
-    __slots__ = ("_speaker", "_tag")
-
-    def __init__(self, speaker: Speaker, tag: str = "") -> None:
-        self._speaker = speaker
-        self._tag = tag
-
-    def _port(self) -> Port:
-        return self._speaker._port()
-
-    def _peers(self) -> PeerView:
-        return self._speaker._peers()
-
-    def _logger(self) -> upward.FilteringBoundLogger:
-        return self._speaker._logger()
-
-    def _cause(self) -> tuple[int, Cause | str]:
-        hops, cause = self._speaker._cause()
-        if not self._tag:
-            return hops, cause
-        return hops, Cause("", "", None, cause, self._tag) if isinstance(cause, str) else cause._replace(tab=self._tag)
-
-    def _remaining_s(self) -> float | None:
-        return self._speaker._remaining_s() if self._tag else None
 
 
 class OpenCall(Protocol):

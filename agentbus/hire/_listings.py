@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.message import Message
 
-from ..agents._request_and_gather import Speaker
-from ..messaging._serialization import full_name
+from .._lowlevel import Speaker, full_name
 from ._codec import FindListings, HireListings, read_listings
 from ._model import Listing
 

@@ -11,13 +11,12 @@ from typing import Any, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
+from .._lowlevel import AT_ONCE, Handling, full_name
+from .._lowlevel.decorators import METER, LifecycleSpec, RpcSpec, add
 from ..agents._agent import Agent
-from ..agents._behavior_collection import METER, add
-from ..agents._behavior_specs import AT_ONCE, LifecycleSpec, RpcSpec
 from ..agents._decorators import every, on, on_stop, rpc
 from ..agents._handler_context import Context
 from ..errors import Refused
-from ..messaging._serialization import full_name
 from ._codec import (
     ConfirmTab,
     FindListings,
@@ -66,8 +65,9 @@ class PriceMeter:
         tariff = self.tariff_of(agent)
 
         async def charged(request: Message, ctx: Context) -> Any:
-            inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
-            tag = None if inbound is None else read_tag(inbound.frame.cause(ctx._index).tab)  # pyright: ignore[reportPrivateUsage]
+            handling = Handling(ctx)
+            inbound = handling.inbound
+            tag = None if inbound is None else read_tag(inbound.frame.cause(handling.index).tab)
             if tag is None:
                 raise refusal(ctx, spec.name, tariff)
             seller = _seller(agent)

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import Protocol, runtime_checkable
 
+from .._lowlevel import Speaker
 from .._subjects import check_name, node_of
 from ..agents._handler_context import Context
-from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, EscrowRefused
 from ..market._model import Reason
 from ..market.escrow import EscrowClient, Transfer

@@ -7,11 +7,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Any, TypeVar, cast
 
+from .._lowlevel import AT_ONCE, is_hosted
+from .._lowlevel.decorators import Rpc, written
 from .._validation import shown
-from ..agents._agent import Agent, is_hosted
-from ..agents._behavior_collection import Rpc
-from ..agents._behavior_specs import AT_ONCE
-from ..agents._decorator_validation import written
+from ..agents._agent import Agent
 from ..agents._decorators import rpc
 from ..agents._handler_context import Context
 from ..errors import DefinitionError

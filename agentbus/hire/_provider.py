@@ -7,9 +7,9 @@ import inspect
 from functools import partial
 from typing import ClassVar
 
+from .._lowlevel import AT_ONCE
 from .._validation import number
 from ..agents._agent import Agent
-from ..agents._behavior_specs import AT_ONCE
 from ..agents._decorators import rpc
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError, DeadlineExceeded

@@ -20,10 +20,10 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from .._backoff import backoff_s
+from .._lowlevel import bus_of, full_name
+from .._lowlevel.frames import Inbound
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, UnknownTab, said
-from ..messaging._inbound_message import Inbound
-from ..messaging._serialization import full_name
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff
 from ._payments import ChannelPayments, Payments
@@ -385,7 +385,7 @@ class Seller:
 
     async def _receive_last_payments(self, tabs: list[SellerTab]) -> None:
         """Ask for all debts. The agent's own subscriptions have already ended."""
-        bus, name, updates = self._ctx._port().bus, full_name(TabUpdate), asyncio.Queue[Inbound]()
+        bus, name, updates = bus_of(self._ctx), full_name(TabUpdate), asyncio.Queue[Inbound]()
         subscription = bus.listen(bus.subjects.event(name, self._ctx.me), updates.put_nowait, name)
         try:
             for buyer in {tab.terms.buyer for tab in tabs if tab.debt}:

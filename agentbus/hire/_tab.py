@@ -14,11 +14,10 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from google.protobuf.message import DecodeError, Message
 
+from .._lowlevel import AnswerControl, Speaker, TaggedSpeaker, full_name, in_loop, logger_of, pair_of, port_of
+from .._lowlevel.frames import Inbound
 from .._validation import shown
 from ..agents._behavior_specs import Endpoint
-from ..agents._cross_thread_calls import in_loop
-from ..agents._request_and_gather import Speaker
-from ..agents._send_argument_validation import pair_of
 from ..agents._streamed_replies import Answer
 from ..errors import (
     AgentBusError,
@@ -30,10 +29,8 @@ from ..errors import (
     SchemaMismatch,
     UnknownTab,
 )
-from ..messaging._inbound_message import Inbound
-from ..messaging._serialization import LARGE_TYPE, full_name
 from ..transports._interface import Subscription
-from ._buyer import BuyerTab, TabSpeaker
+from ._buyer import BuyerTab
 from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
 from ._model import Listing, Payee, TabTerms, check_amount
 from ._payments import ChannelPayments, EscrowPayments, Payments
@@ -135,7 +132,7 @@ class Tab:
         self.listing = listing
         self.limit = check_amount("limit", limit, 1)
         self._speaker = speaker
-        self._payer = TabSpeaker(speaker)
+        self._payer = TaggedSpeaker(speaker)
         self._payments = payments or EscrowPayments()
         self._channel = self._payments if isinstance(self._payments, ChannelPayments) else None
         self._reopens = True  # whether another tab may follow the first one
@@ -231,7 +228,7 @@ class Tab:
     # -- opening and closing ---------------------------------------------------------------------------------------
 
     async def _open(self) -> None:
-        port, loop = self._speaker._port(), asyncio.get_running_loop()
+        port, loop = port_of(self._speaker), asyncio.get_running_loop()
         name = full_name(PaymentDue)
 
         def receive(inbound: Inbound) -> None:
@@ -274,7 +271,7 @@ class Tab:
         terms = TabTerms(
             id=opened.id,
             secret=opened.secret,
-            buyer=self._speaker._port().source,
+            buyer=port_of(self._speaker).source,
             seller=listing.agent,
             node=listing.node,
             payee=Payee(listing.ledger, opened.account or listing.account),
@@ -337,11 +334,11 @@ class Tab:
                 if not tab.closed:
                     await tab.report(closed=True)
             with suppress(AgentBusError):
-                await in_loop(self._speaker._port(), self._unsubscribe)
+                await in_loop(port_of(self._speaker), self._unsubscribe)
         if unpaid := [tab for tab in tabs if tab.unconfirmed]:
             raise self._unconfirmed(unpaid)
         if self._channel is not None and not (finished and not any(tab.refused for tab in tabs)):
-            self._speaker._logger().warning(
+            logger_of(self._speaker).warning(
                 "a seller did not acknowledge the end of a tab, so coins may stay locked until the tab expires",
                 seller=self.listing.agent,
                 remedy="run `agentbus chain reclaim` after the tab has expired",
@@ -463,7 +460,7 @@ class TabAnswer(Generic[R]):
             await tab.settle()  # the account may have been filled meanwhile
         owner._admit()  # other calls may have started meanwhile
         self._number = tab.calls
-        sender = TabSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
+        sender = TaggedSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
         self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)
         self._on, tab.reading[self._number] = tab, self
         tab.calls += 1
@@ -497,18 +494,15 @@ class TabAnswer(Generic[R]):
 
     def _count_unread(self) -> None:
         """Count the parts that have arrived but were not read, so that a paused reader does not block the seller."""
-        reading = None if self._answer is None else self._answer._reading
-        with suppress(AgentBusError):  # the reader gets the error when it reaches that part
-            for _, kind, payload in list(reading.items)[self._ahead :] if reading is not None else ():
-                if kind == LARGE_TYPE or not isinstance(payload, bytes):
-                    return
-                self._count(len(payload))
-                self._ahead += 1
+        if self._answer is not None:
+            with suppress(AgentBusError):  # the reader gets the error when it reaches that part
+                for size in AnswerControl(self._answer).unread_sizes(self._ahead):
+                    self._count(size)
+                    self._ahead += 1
 
     def _interrupt(self, error: Exception) -> None:
-        if self._answer is not None and self._answer._reading is not None and isinstance(error, AgentBusError):
-            with suppress(RuntimeError):  # the node's loop may be closed
-                self._answer._port.bus.loop.call_soon_threadsafe(self._answer._reading.put, (None, None, error))
+        if self._answer is not None and isinstance(error, AgentBusError):
+            AnswerControl(self._answer).interrupt(error)
 
     async def _leave(self, *, report: bool) -> None:
         """End the call. With `report`, notify the seller at once, because it may have charged for further parts."""

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
+from .._lowlevel import node_local, port_of
 from .._validation import whole
 from ..agents._handler_context import Context
 from ..errors import Busy, Refused
@@ -166,7 +167,7 @@ class RoundHandler:
             return request.weights.data
         self.fetches = True
         try:
-            return await _depot(ctx).fetch(request.freight, ctx._port())  # pyright: ignore[reportPrivateUsage]
+            return await _depot(ctx).fetch(request.freight, port_of(ctx))
         finally:
             self.fetches = False
 
@@ -274,7 +275,7 @@ class RoundHandler:
 
 
 def _depot(ctx: Context) -> WeightServer:
-    return ctx._port().bus.shared(WeightServer)  # pyright: ignore[reportPrivateUsage]
+    return node_local(ctx, WeightServer)
 
 
 def _metrics(found: Any, what: str) -> dict[str, float]:

@@ -17,15 +17,14 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
+from .._lowlevel import full_name
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders, Refused
-from ..messaging._serialization import full_name
 from ._codec import Freight, FreightRequest
 from ._weight_serialization import room
 
 if TYPE_CHECKING:
-    from ..messaging._bus import Bus
-    from ..messaging._inbound_message import Inbound
-    from ..messaging._sending_port import Port
+    from .._lowlevel import Bus, Port
+    from .._lowlevel.frames import Inbound
     from ..transports._interface import Headers
 
 PIECE = 512 << 10

@@ -33,8 +33,9 @@ from ._witness_machine import Evidence, Outcome
 
 __all__ = [
     "COSIGNATURE",
-    "Checkpoint",
     "DEFAULT",
+    "NOTE",
+    "Checkpoint",
     "Ed25519",
     "Evidence",
     "Finding",
@@ -46,7 +47,6 @@ __all__ = [
     "Ledger",
     "LedgerConfig",
     "Log",
-    "NOTE",
     "Note",
     "Outcome",
     "Reader",

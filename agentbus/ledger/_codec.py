@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 
 from google.protobuf.message import DecodeError, Message
 
+from .._lowlevel import full_name
 from .._strings import clip
 from ..errors import LedgerInvalid
-from ..messaging._serialization import full_name
 from ..wire.v1 import ledger_pb2 as wire
 from ..wire.v1.conversations_pb2 import Part
 from ..wire.v1.healing_pb2 import HealingAction

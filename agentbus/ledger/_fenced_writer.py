@@ -14,10 +14,9 @@ import asyncio
 from contextlib import suppress
 from itertools import count
 
+from .._lowlevel.storage import REFUSALS, OutcomeUnknown, PendingWrite, backend_of, pending_write, read_confirmed
 from ..errors import AgentBusError, Conflict, LedgerInvalid, StorageFull
 from ..storage import Bucket, Delete, Put
-from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
-from ..storage._store_access import backend_of, pending_write, read_confirmed
 
 
 class FencedWriter:

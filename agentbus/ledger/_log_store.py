@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from .._lowlevel import hub_of
+from .._lowlevel.storage import entries_confirmed, read_confirmed
 from .._storage_defaults import FORGOTTEN_S, REPLICAS, default
 from .._subjects import check_name
 from ..errors import NotConnected, StorageFull
-from ..messaging._site_placement import hub_of
 from ..storage import Bucket, Delete, Put
-from ..storage._store_access import entries_confirmed, read_confirmed
 from ..transports._interface import Transport
 from ._fenced_writer import FencedWriter
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle

@@ -16,14 +16,14 @@ from itertools import chain, repeat
 from math import inf
 from typing import Any, NamedTuple
 
-from ..bidding._decision_history import DecisionRecord, job_id
-from ..bidding._decision_history import written as encode_decision
+from .._lowlevel.frames import FAILURE_TYPE, Cause, DecisionRecord, Frame, as_error
 from ..errors import AgentBusError, Busy
-from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame, as_error
 from ._codec import SPOKEN, join_parts, write_record
 from ._merkle_tiles import MAX_ENTRY
 from ._model import Keep, Kind, Record
 from ._recording_rules import DECISION, Rules
+
+_NO_CAUSE = Cause()
 
 LONGEST_S = 10.0
 """Seconds after which the chunks so far get a record, so that a killed process loses only a few."""
@@ -323,11 +323,11 @@ class RecordQueue:
             kind=Kind.DECIDED,
             agent=decided.agent,
             node=self.node,
-            subject=job_id(decided.key),
+            subject=decided.job,
             type=DECISION,
             cause=str(decided.facts.get("message", "")),
         )
-        return self._entry(record, encode_decision(self.node, decided), keep)
+        return self._entry(record, decided.as_json(self.node), keep)
 
     def _sent(self, sent: tuple[str, Frame, Cause], index: int, keep: Keep) -> bytes:
         subject, frame, cause = sent
@@ -338,7 +338,7 @@ class RecordQueue:
         record = replace(record, type=answer.type, outcome=answer.outcome)
         return self._entry(record, join_parts(answer.type, answer.payloads), keep)
 
-    def _record(self, subject: str, frame: Frame, index: int, led: Cause = NO_CAUSE) -> Record:
+    def _record(self, subject: str, frame: Frame, index: int, led: Cause = _NO_CAUSE) -> Record:
         agent, peer, cause, first = _source(frame, index), "", led.message, led.first
         if frame.answers:
             peer, cause, first = self._askers.of(subject, frame.answers[index])
@@ -361,8 +361,8 @@ def _source(frame: Frame, index: int) -> str:
 
 
 def _causes(frame: Frame) -> Iterable[Cause]:
-    """Yield the cause of each message in a frame, and then `NO_CAUSE` forever."""
+    """Yield the cause of each message in a frame, and then `_NO_CAUSE` forever."""
     if not frame.causes:
-        return repeat(NO_CAUSE)
+        return repeat(_NO_CAUSE)
     runs = (repeat(cause, count) for cause, count in frame.causes)
-    return chain(chain.from_iterable(runs), repeat(NO_CAUSE))
+    return chain(chain.from_iterable(runs), repeat(_NO_CAUSE))

@@ -16,14 +16,15 @@ from typing import ClassVar, cast
 
 from google.protobuf.message import Message
 
-from ..agents._agent import Agent, present
+from .._lowlevel import Handling, full_name, present
+from .._lowlevel.frames import Cause, Frame
+from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
 from ..agents._handler_context import Context
 from ..agents._middleware import Handler, Middleware
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
-from ..messaging._serialization import Cause, Frame, full_name
 from ._codec import HealingAction
 from ._cosignatures import CosignatureCollector
 from ._log_store import LogStore
@@ -464,5 +465,5 @@ class Ledger(Agent):
 
 def _first(ctx: Context) -> str:
     """Return the id of the first message of the causal chain, or empty if that is the message being handled."""
-    _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+    cause = Handling(ctx).cause
     return cause.first if ctx.cause and isinstance(cause, Cause) else ""

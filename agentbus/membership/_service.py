@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import ClassVar
 
+from .._lowlevel import site_of
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._handler_context import Context
@@ -24,7 +25,6 @@ from ..faults import (
     PeerEvent,
     PeerEventKind,
 )
-from ..messaging._site_placement import site_of
 from ..peers import Peer, PeerId, PeerView
 from ._codec import Gossip, Join, MembersReply, MembersRequest, decode, decode_join, encode, encode_join, encode_members
 from ._config import MembershipConfig, lan

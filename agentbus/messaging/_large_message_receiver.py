@@ -305,7 +305,7 @@ class LargeJob(JobView):
 
 
 def _completed(inbound: Inbound, reference: LargeMessage, payload: bytes, job: Job | None = None) -> Inbound:
-    """Return the message with its payload in place of the reference `reference`."""
+    """Return the message with its payload in place of the reference."""
     frame = inbound.frame
     head = (reference.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
     columns = (frame.deadlines_ms, frame.traces)

@@ -17,7 +17,7 @@ from ._gather_call import GatherCall, Replies, Reply
 from ._request_call import WITHOUT_FRAMES, ControlPort, R, RequestCall, parse_reply
 from ._serialization import MAX_FRAME_MESSAGES, Frame
 
-__all__ = ["WITHOUT_FRAMES", "RequestCall", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
+__all__ = ["WITHOUT_FRAMES", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "RequestCall", "parse_reply"]
 
 LOOK_S = 1.0
 """Seconds between two checks of the open calls."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from importlib.util import find_spec
 
+from .._lowlevel import NodeExtension
 from .._validation import shown
 from ..errors import ConfigurationError
-from ..runtime._node_state import NodeExtension
 
 if any(find_spec(package) is None for package in ("prometheus_client", "starlette", "uvicorn")):
     raise ConfigurationError("Monitor needs more packages. Run: pip install 'agentbus-network[monitoring]'")
@@ -18,8 +18,8 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
+from .._lowlevel.telemetry import AgentRunner
 from .._web import WebServer, is_loopback, web_app
-from ..runtime._agent_runner import AgentRunner
 from ..runtime._node import Node
 from ._prometheus import NodeCollector
 

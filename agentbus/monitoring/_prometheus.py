@@ -17,14 +17,13 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
+from .._lowlevel import default_name
+from .._lowlevel.telemetry import TIME_BOUNDS_S, TURNS_OF, DurableWorker, TimeHistogram
 from .._subjects import node_of
 from .._version import __version__
-from ..agents._agent import default_name
-from ..observability._counters import TIME_BOUNDS_S, TimeHistogram
-from ..runtime._durable_worker import TURNS_OF, DurableWorker
 
 if TYPE_CHECKING:
-    from ..runtime._agent_runner import AgentRunner
+    from .._lowlevel.telemetry import AgentRunner
     from ..runtime._node import Node
 
 T = TypeVar("T")

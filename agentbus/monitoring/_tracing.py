@@ -21,15 +21,15 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any, NamedTuple, cast
 
+from .._lowlevel import Handling
+from .._lowlevel.decorators import AgentView, BehaviorMiddleware, OnSpec, RpcSpec
+from .._lowlevel.frames import Inbound
+from .._lowlevel.telemetry import TURNS_OF
 from .._model_and_tool_metrics import CallTracing, MeteredCall, MeteredTurn
 from .._validation import shown
-from ..agents._agent_and_node_views import AgentView
-from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._handler_context import Context, DerivedTrace
-from ..agents._middleware import BehaviorMiddleware, Handler, Middleware
+from ..agents._handler_context import Context
+from ..agents._middleware import Handler, Middleware
 from ..errors import ConfigurationError, DeadlineExceeded
-from ..messaging._inbound_message import Inbound
-from ..runtime._durable_worker import TURNS_OF
 
 try:
     from opentelemetry import context as otel_context
@@ -146,7 +146,8 @@ class _SpanMiddleware(BehaviorMiddleware):
 
     def _wrap(self, behavior: str, handler: Handler) -> Handler:
         async def traced(message: Any, ctx: Context) -> Any:
-            inbound, before = ctx._inbound, ctx._trace
+            handling = Handling(ctx)
+            inbound, before = handling.inbound, handling.trace
             if inbound is None:
                 return await handler(message, ctx)
             trace_id, span_id, _, sampled, sent = place = self._place(ctx, inbound)
@@ -155,7 +156,7 @@ class _SpanMiddleware(BehaviorMiddleware):
             else:  # other libraries then follow the decision
                 span = NonRecordingSpan(SpanContext(trace_id, span_id, False, _FLAGS[0]))
             own = f"00-{trace_id:032x}-{span_id:016x}-0{sampled:d}"
-            ctx._trace = own if sent else DerivedTrace(own)
+            handling.set_trace(own, derived=not sent)
             token = otel_context.attach(trace.set_span_in_context(span))
             try:
                 return await handler(message, ctx)
@@ -168,18 +169,19 @@ class _SpanMiddleware(BehaviorMiddleware):
             finally:
                 otel_context.detach(token)
                 span.end()
-                ctx._trace = before  # the worker of live events uses the context for its next message
+                handling.set_trace(before)  # the worker of live events uses the context for its next message
 
         return traced
 
     def _place(self, ctx: Context, inbound: Inbound) -> _SpanPlace:
-        frame, caused = inbound.frame, inbound.caused(ctx._index)
-        repeated = ctx._attempt[0] > 1
-        if caused.message and not repeated and not ctx._trace:
+        handling = Handling(ctx)
+        frame, caused = inbound.frame, inbound.caused(handling.index)
+        repeated = handling.attempt > 1
+        if caused.message and not repeated and not handling.trace:
             span_id = _hashed(f"{caused.message} {ctx.me} {ctx.epoch}", 8)
         else:
             span_id = random.getrandbits(64) or 1
-        if given := ctx._trace or caused.trace:
+        if given := handling.trace or caused.trace:
             trace_id, parent_id = int(given[3:35], 16), int(given[36:52], 16)
             if trace_id and parent_id:
                 return _SpanPlace(trace_id, span_id, parent_id, bool(int(given[53:], 16) & 1), True)
@@ -187,7 +189,7 @@ class _SpanMiddleware(BehaviorMiddleware):
         if not self._starter.samples(trace_id):
             return _SpanPlace(trace_id, span_id, 0, False, not caused.message)
         # The cause of an awarded job is its call for proposals, which has no span.
-        cause = getattr(inbound, "call_cause", frame.cause(ctx._index).message)
+        cause = getattr(inbound, "call_cause", frame.cause(handling.index).message)
         parent_id = _hashed(f"{cause} {frame.source} {frame.epoch}", 8) if cause else 0
         return _SpanPlace(trace_id, span_id, parent_id, True, repeated or not caused.message)
 
@@ -198,10 +200,10 @@ class _SpanMiddleware(BehaviorMiddleware):
             "messaging.operation.name": "process",
             "messaging.operation.type": "process",
             "messaging.destination.name": inbound.subject,
-            "messaging.message.id": inbound.caused(ctx._index).message,
+            "messaging.message.id": inbound.caused(Handling(ctx).index).message,
         }
         if inbound.job is not None:
-            attributes["agentbus.attempt"] = ctx._attempt[0]
+            attributes["agentbus.attempt"] = Handling(ctx).attempt
         parent = SpanContext(place.trace_id, place.parent_id, True, _FLAGS[1]) if place.parent_id else None
         name = f"process {ctx.me}.{behavior}" if behavior else f"process {ctx.me}"
         return self._starter.start(name, SpanKind.CONSUMER, attributes, parent, place.trace_id, place.span_id)
@@ -256,8 +258,8 @@ class _SpanMiddleware(BehaviorMiddleware):
         parent = current.get_span_context()
         if parent.is_valid:
             trace_id, sampled = parent.trace_id, parent.trace_flags.sampled
-        elif ctx._inbound is not None:  # a live event without a span
-            trace_id, _, _, sampled, _ = self._place(ctx, ctx._inbound)
+        elif (inbound := Handling(ctx).inbound) is not None:  # a live event without a span
+            trace_id, _, _, sampled, _ = self._place(ctx, inbound)
         else:  # a tick, a hook or a lifespan
             trace_id = random.getrandbits(128)
             sampled = self._starter.samples(trace_id)

@@ -16,10 +16,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
+from .._lowlevel import NodeExtension
+from .._lowlevel.telemetry import AgentRunner
 from .._web import WebServer
-from ..runtime._agent_runner import AgentRunner
 from ..runtime._node import Node
-from ..runtime._node_state import NodeExtension
 from ._monitor import monitor_server
 from ._prometheus import NodeCollector
 

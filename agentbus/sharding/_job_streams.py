@@ -11,12 +11,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 
+from .._lowlevel import hub_transport
+from .._lowlevel.storage import last_confirmed
 from .._storage_defaults import FOREVER, STORAGE_S
 from .._subjects import check_name
 from .._validation import check_bytes, count
 from ..errors import ConfigurationError
-from ..messaging._site_placement import hub_transport
-from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport, last_confirmed
+from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
 from ._codec import decode_attest, decode_entry, encode
 from ._model import Attest, Claim, Entry, Segment, ShardJob
 

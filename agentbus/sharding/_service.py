@@ -13,10 +13,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, ClassVar, Protocol
 
+from .._lowlevel import HealingHooks, bus_of, node_local
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
-from ..agents._handler_context import Context, bus_of
-from ..agents._healing_hooks import HealingHooks
+from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
@@ -201,7 +201,7 @@ class ShardWorker(Agent):
         return to_status(self.job.name, self.progress())
 
     async def _accuse(self, ctx: Context, accused: PeerId, node: str, evidence: str) -> None:
-        hooks = bus_of(ctx).shared(HealingHooks)
+        hooks = node_local(ctx, HealingHooks)
         if self.accuse is not None:
             result = self.accuse(LYING, accused, node, evidence)
             if inspect.isawaitable(result):

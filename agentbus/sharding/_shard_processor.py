@@ -24,10 +24,10 @@ from typing import Generic, Protocol, TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
+from .._lowlevel.storage import REFUSALS
 from .._validation import check_bytes
 from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ..peers import PeerId
-from ..storage._pending_write import REFUSALS
 from ._job_streams import Journal
 from ._model import Claim, Finding, Segment, ShardConfig, digest_of
 from ._result_log import ShardLog

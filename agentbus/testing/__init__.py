@@ -35,16 +35,16 @@ else:
     __getattr__ = lazy_exports(__name__, {"agentbus.testing._secure_nats_cluster": ("RealmCluster",)})
 
 __all__ = [
+    "CHECKS",
+    "OUTAGE_CHECKS",
     "BackgroundFailed",
     "BrokerControl",
-    "CHECKS",
     "Check",
     "Cluster",
     "Event",
     "EventLog",
     "NodeOptions",
     "NotSimulated",
-    "OUTAGE_CHECKS",
     "RealmCluster",
     "Simulation",
     "SimulationDeadlock",

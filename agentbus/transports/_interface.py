@@ -56,9 +56,9 @@ __all__ = [
     "ConsumerSpec",
     "Consumption",
     "Denial",
+    "FrameGuard",
     "Headers",
     "Inspecting",
-    "FrameGuard",
     "Job",
     "JobView",
     "LinkState",
@@ -561,6 +561,11 @@ class ConfirmedReading(Protocol):
     async def last_confirmed(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """Like `Transport.last`, but raise `StorageFailed` unless a majority of the stream's servers confirms it."""
         ...
+
+
+def makes_streams(transport: Transport) -> bool:
+    """Return whether the node may create streams. In a realm with identities, most roles may not."""
+    return not isinstance(transport, RestrictedTransport) or transport.makes_streams
 
 
 async def last_confirmed(

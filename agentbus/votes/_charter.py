@@ -17,13 +17,16 @@ from typing import Any, cast
 from google.protobuf.message import DecodeError
 
 from .._file_operations import replace_file
+from .._lowlevel import full_name
 from .._subjects import check_name
 from .._validation import count, shown
 from ..errors import ConfigurationError
 from ..ledger import COSIGNATURE, NOTE, Key
-from ..messaging._serialization import full_name
-from ..security._nkeys import KEY_BYTES, key_of, public_nkey
+from ..security._nkeys import key_of, public_nkey
 from ._codec import CHARTER_TYPE, CharterMessage
+
+_KEY_BYTES = 32
+"""The size of an Ed25519 public key."""
 
 MAX_MEMBERS = 1000
 MAX_WITNESSES = 60
@@ -260,7 +263,7 @@ def _public(name: object, key: object) -> str:
     """Return a member's public NKEY. An error never shows the value, which could be a secret key."""
     if not isinstance(name, str) or not name or not name.isprintable() or len(name) > 100:
         raise ConfigurationError(f"{shown(name)} is not a member's name. Use 1 to 100 printable characters.")
-    if isinstance(key, bytes) and len(key) == KEY_BYTES:
+    if isinstance(key, bytes) and len(key) == _KEY_BYTES:
         return public_nkey(key)
     try:
         return public_nkey(key_of(key if isinstance(key, str) else ""))

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._backoff import backoff_s
+from .._lowlevel.storage import LeaderElection, open_election_bucket
 from .._validation import shown
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, on_start, on_stop, rpc
@@ -15,7 +16,6 @@ from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, LedgerInvalid, Unauthorized
 from ..ledger import Folder, InBucket, Key, Signer
 from ..ledger._log_store import FencedBucket, place_in_realm
-from ..storage.leases._leader_election import LeaderElection, open_election_bucket
 from ._charter import Charter, check_charter
 from ._clerk_term import ClerkTerm
 from ._codec import ClerkReply, ClerkRequest

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Collection
 
+from .._lowlevel import Speaker
 from .._storage_defaults import STORAGE_S
-from ..agents._request_and_gather import Speaker
 from ..errors import NoResponders, NotConnected, Unauthorized
 from ._ballots import Ballot, id_of
 from ._charter import Charter

@@ -18,8 +18,8 @@ from typing import Generic, Literal, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from .._lowlevel import Speaker, bus_of, serialize
 from .._validation import check_duration, number
-from ..agents._request_and_gather import Speaker
 from ..errors import (
     ConfigurationError,
     DeadlineExceeded,
@@ -28,7 +28,6 @@ from ..errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from ..messaging._serialization import serialize
 from ..security._nkeys import KeyPair
 from ._ballots import MAX_PAYLOAD, Ballot, check_key_pair, chosen_id, nonce_for
 from ._charter import Charter, charter_from, check_charter, check_successor, type_name_of
@@ -120,7 +119,7 @@ async def propose(
     if not 0 < deadline_s <= MAX_DEADLINE_S:
         raise ConfigurationError(f"deadline_s={deadline_s!r}: use a number of seconds above 0, and at most 366 days")
     payload = _payload(check_charter(charter), value)
-    deadline_us = node._port().bus.clock_us() + int(deadline_s * 1e6)  # pyright: ignore[reportPrivateUsage]
+    deadline_us = bus_of(node).clock_us() + int(deadline_s * 1e6)
     nonce = random.randbytes(16) if id is None else nonce_for(id)  # It is not a secret, and a simulation seeds it.
     ballot = Ballot.create(charter, type_name_of(type(value)), payload, deadline_us, nonce, check_key_pair(key))
     if id is None:  # A former member still gets the decisions on its ids.

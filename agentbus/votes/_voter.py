@@ -22,9 +22,9 @@ from typing import Any, ClassVar, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from .._backoff import backoff_s
+from .._lowlevel.decorators import check_brackets, check_method
 from .._validation import plain, shown
 from ..agents._agent import Agent
-from ..agents._decorator_validation import check_brackets, check_method
 from ..agents._decorators import lifespan, on
 from ..agents._handler_context import Context
 from ..errors import (

@@ -17,8 +17,8 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import Receive, Scope, Send
 
+from ..._lowlevel import get_logger
 from ...errors import AgentBusError
-from ...observability._loggers import get_logger
 from ..store import BlockStore
 from ._path_resolution import PublicBlocks
 from ._request_parsing import GatewayRefusal, read_request

@@ -7,10 +7,10 @@ from typing import Protocol
 
 from google.protobuf.message import Message
 
+from ..._lowlevel import Port
+from ..._lowlevel.frames import Inbound
 from ...errors import AgentBusError, SchemaMismatch
 from ...faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_LEFT, PEER_EVENT_KIND_SUSPECTED, PeerEvent
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
 from ...transports._interface import Subscription
 from ._codec import (
     QUERY,

@@ -9,10 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any
 
+from ..._lowlevel import Port, get_logger
+from ..._lowlevel.frames import Inbound
 from ...errors import AgentBusError, Closed, ContentNotFound
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
-from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange

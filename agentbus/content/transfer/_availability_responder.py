@@ -7,10 +7,9 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
+from ..._lowlevel import Port, get_logger
+from ..._lowlevel.frames import Inbound
 from ...errors import AgentBusError, ContentFailed
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
-from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore
 from ..store._provenance_table import others

@@ -11,9 +11,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
+from ..._lowlevel import Port, full_name
 from ...errors import AgentBusError, Closed, ContentNotFound, NotConnected
-from ...messaging._sending_port import Port
-from ...messaging._serialization import full_name
 from .._cid import RAW, Cid
 from ..store import BlockStore, Tree
 from ._block_writer import BlockWriter

@@ -19,7 +19,7 @@ from ._congestion_window import MulticastWindow
 from ._model import Piece, units
 
 if TYPE_CHECKING:
-    from ...messaging._bus import Bus
+    from ..._lowlevel import Bus
     from ...transports._interface import Headers, Subscription
 
 

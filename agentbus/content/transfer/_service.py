@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ...messaging._bus import Bus
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
+from ..._lowlevel import Bus, Port
+from ..._lowlevel.frames import Inbound
 from ._availability_responder import ProviderResponder
 from ._codec import HELD, QUERY, REQUEST, read_held, read_subject
 from ._congestion_window import MOST

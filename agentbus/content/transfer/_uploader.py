@@ -14,10 +14,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from ..._lowlevel import Port, get_logger
+from ..._lowlevel.frames import Inbound
 from ...errors import AgentBusError
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
-from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ._codec import PieceRequest, piece_subject, read_request, shared_subject

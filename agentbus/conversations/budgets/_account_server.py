@@ -25,12 +25,10 @@ from hmac import compare_digest
 from itertools import count
 from typing import TYPE_CHECKING
 
+from ..._lowlevel import Bus, Port
+from ..._lowlevel.frames import Inbound, Payment, PaymentFactory
 from ...content._provenance_signing import attester_of
 from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed, Unauthorized
-from ...messaging._budget_references import Payment, PaymentFactory
-from ...messaging._bus import Bus
-from ...messaging._inbound_message import Inbound
-from ...messaging._sending_port import Port
 from ...transports._interface import Subscription
 from ._codec import CHANGE, AccountChanged, decode, decode_change, encode
 from ._machine import allowed, grows

@@ -7,16 +7,14 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
+from ..._lowlevel import Bus, Handling, port_of, site_of
+from ..._lowlevel.frames import Cause, Payment, sender_of
+from ..._lowlevel.storage import get_confirmed
 from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, default
 from ..._subjects import check_name
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
-from ...messaging._budget_references import Payment
-from ...messaging._bus import Bus
-from ...messaging._serialization import Cause, sender_of
-from ...messaging._site_placement import site_of
 from ...storage import Bucket
-from ...storage._store_access import get_confirmed
 from ...transports._interface import Transport
 from ._account_server import AccountServer
 from ._codec import decode_terms
@@ -69,7 +67,7 @@ class Tills:
     async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[LocalBalance]:
         """Return the balances that a call is charged to. Their order is fixed, so that calls cannot deadlock."""
         wanted: dict[tuple[str, Terms], LocalBalance] = {}
-        _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+        cause = Handling(ctx).cause
         if isinstance(cause, Cause) and cause.budget is not None:
             payment = cause.budget._replace(owner=cause.budget.owner or sender_of(cause.first))
             terms = await self._find(payment.owner, payment.name) if payment.owner else None
@@ -100,7 +98,7 @@ class Tills:
         if payment.keeper == self._bus.node:
             self._bus.shared(AccountServer).check(payment)
             return self._till(ctx, await self.bucket(place.owner), place, terms)
-        port, bucket = ctx._port(), await self._opened()  # pyright: ignore[reportPrivateUsage]
+        port, bucket = port_of(ctx), await self._opened()
         return self._till(ctx, RemoteAccounts(port, bucket, payment, session), place, terms, payment)
 
     def _till(

@@ -6,15 +6,15 @@ from typing import cast
 
 from google.protobuf.message import DecodeError
 
+from ..._lowlevel.frames import Payment
 from ...errors import CheckpointInvalid, SchemaMismatch
-from ...messaging._budget_references import Payment
 from ...wire.v1.budgets_pb2 import AccountChange, AccountChanged, BudgetAccount, BudgetTerms, BudgetWarning
 from ._model import Account, Change, Hold, Per, Terms, Unit
 
 __all__ = [
+    "CHANGE",
     "AccountChanged",
     "BudgetWarning",
-    "CHANGE",
     "decode",
     "decode_change",
     "decode_terms",

@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from ..._backoff import backoff_s
+from ..._lowlevel import bus_of
+from ..._lowlevel.storage import HolderLiveness, get_confirmed
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
 from ...storage import Bucket
-from ...storage._store_access import get_confirmed
 from ...storage.leases import Holder
-from ...storage.leases._holder_liveness import HolderLiveness
 from ..sessions._turn_lease import holder_liveness
 from ._codec import BudgetWarning, decode, encode
 from ._machine import AccountUpdate, BudgetShare
@@ -61,7 +61,7 @@ class LocalBalance:
         ended: Callable[[LocalBalance], None],
     ) -> None:
         self.ctx = ctx
-        self._bus = ctx._port().bus  # pyright: ignore[reportPrivateUsage]
+        self._bus = bus_of(ctx)
         self._accounts = accounts
         self.place = place
         self.terms = terms

@@ -8,12 +8,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from decimal import Decimal
 from hashlib import sha256
-from typing import Literal, TypeAlias, get_args
+from typing import TYPE_CHECKING, Literal, TypeAlias, get_args
 
 from ..._subjects import check_name
 from ...errors import ConfigurationError
-from ...messaging._budget_references import Payment
 from .._chat_types import Usage
+
+if TYPE_CHECKING:
+    from ..._lowlevel.frames import Payment
 
 PLACE = "budgets"
 TURN_S = 86400.0

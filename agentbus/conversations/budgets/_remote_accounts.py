@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
+from ..._lowlevel import Port
+from ..._lowlevel.frames import Payment
 from ..._subjects import check_name
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
-from ...messaging._budget_references import Payment
-from ...messaging._sending_port import Port
 from ...storage import Bucket
 from ._codec import AccountChanged, encode_change
 from ._model import Change

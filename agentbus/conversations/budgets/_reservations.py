@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
+from ..._lowlevel import Speaker, node_local, port_of
 from ...agents._handler_context import Context
-from ...agents._request_and_gather import Speaker
 from .._chat_types import Usage
 from ._account_server import AccountServer
 from ._balance_registry import Tills
@@ -68,7 +68,7 @@ async def reserve(
         StorageFailed, NotConnected: The storage or the node of the budget's owner did not respond, and the amount that
             this node had reserved in advance does not cover the call.
     """
-    tills = await ctx._port().bus.shared(Tills).of(ctx, budget, session, turn)  # pyright: ignore[reportPrivateUsage]
+    tills = await node_local(ctx, Tills).of(ctx, budget, session, turn)
     costs = [cost(till.terms.unit, most, price, till.place.name) for till in tills]
     left_s = ctx.deadline_s
     timeout_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
@@ -107,7 +107,7 @@ async def declare(speaker: Speaker, *budgets: Budget) -> None:
         Unauthorized: The node may not write to the storage under the name of the budget's owner or team.
         StorageFailed: The storage did not respond.
     """
-    port = speaker._port()  # pyright: ignore[reportPrivateUsage]
+    port = port_of(speaker)
     tills, keeper = port.bus.shared(Tills), port.bus.shared(AccountServer)
     for budget in budgets:
         bucket = await tills.bucket(port.source)

@@ -6,9 +6,9 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ...agents._request_and_gather import Speaker
+from ..._lowlevel import Speaker, bus_of, port_of
+from ..._lowlevel.frames import Pace
 from ...errors import AgentBusError, Conflict
-from ...messaging._serialization import Pace
 from ._balance_registry import open_bucket
 from ._codec import decode, encode
 from ._model import PLACE, SESSION_S, TURN_S, Account, Hold
@@ -42,7 +42,7 @@ async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, .
 
     The most recently changed account comes last. Raises `StorageFailed`.
     """
-    bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
+    bus = bus_of(speaker)
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
     found: list[BudgetInfo] = []
     for entry in await bucket.entries(f"*.{PLACE}.{name}.>"):
@@ -63,7 +63,7 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
         Unauthorized: This node's identity is not enrolled for the name of the budget's owner.
         StorageFailed: The storage did not respond.
     """
-    bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
+    bus = bus_of(speaker)
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
     freed: list[tuple[BudgetInfo, Hold]] = []
     for info in await list_budgets(speaker, name):
@@ -81,7 +81,7 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
 
 async def _has_ended(speaker: Speaker, hold: Hold) -> bool:
     """Return whether a process has no subscription. Check repeatedly, because it may be reconnecting."""
-    port = speaker._port()  # pyright: ignore[reportPrivateUsage]
+    port = port_of(speaker)
     inbox = port.bus.inbox_of(hold.node, hold.epoch)
     for look in range(LOOKS):
         if look:

@@ -14,14 +14,14 @@ from inspect import isawaitable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, get_args
 
+from ..._lowlevel import full_name, set_default_name
 from ..._strings import in_kebab_case
 from ..._subjects import check_name
 from ..._validation import shown
-from ...agents._agent import Agent, set_default_name
+from ...agents._agent import Agent
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, ConfigurationError, DefinitionError, NoResponders
-from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from .._chat_types import Said, ToolDefinition, bytes_of
 from .._durable_steps import goes_on

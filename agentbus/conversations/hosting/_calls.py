@@ -7,12 +7,12 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Self
 
+from ..._lowlevel import record_activity
 from ..._model_and_tool_metrics import model_call, tool_call
 from ..._strings import clip
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, said
 from .._budgeted_calls import UsageMeter
-from .._call_recording import act
 from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage
 from .._wire_messages import Part
 from ..budgets import Budget, Price, reserve
@@ -149,7 +149,7 @@ class ModelCall(FrameworkCall):
     @asynccontextmanager
     async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None, None]:
         meter = self._meter
-        with act(ctx, "asks its model") as facts:
+        with record_activity(ctx, "asks its model") as facts:
             async with reserve(ctx, costs.budget, most=self._most, price=costs.price, session=session) as spending:
                 self.longest = self._most.answered if spending.metered else self.longest
                 if self.longest != self._own_limit:
@@ -203,7 +203,7 @@ class ToolCall(FrameworkCall):
         self, ctx: Context, send: Callable[[Part], Awaitable[None]], name: str, arguments: str
     ) -> AsyncGenerator[None, None]:
         await send(Part(tool=name))
-        with act(ctx, f"calls {name}", arguments=SECRET if self._secret else cut(arguments)) as facts:
+        with record_activity(ctx, f"calls {name}", arguments=SECRET if self._secret else cut(arguments)) as facts:
             with tool_call(ctx, name):
                 yield
             facts["result"] = SECRET if self._secret else cut(str(self.result))

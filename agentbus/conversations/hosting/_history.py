@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar, cast
 
-from ...storage.turns._replaying_context import TurnContext
+from ..._lowlevel.storage import TurnContext
 from .._chat_types import Image, Said, cut
 from .._history_repair import repaired
 from ..sessions import Session, SessionFull

@@ -35,9 +35,8 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.types import Command, StateSnapshot
 from pydantic_core import to_jsonable_python
 
+from ..._lowlevel.storage import step_scope
 from ...errors import AnswerCutOff, Refused
-from ...storage.turns._machine import StepId
-from ...storage.turns._replaying_context import _doing
 from .._chat_types import Said
 from .._wire_messages import Ask
 from ..sessions import SessionFull
@@ -111,7 +110,7 @@ class GraphRun:
         before = await self._state()
         try:
             # A process that continues the turn skips finished nodes, and must not replay the steps of those nodes.
-            with _doing(StepId(f"run the graph from {_id_of(before)}", 0)):
+            with step_scope(f"run the graph from {_id_of(before)}"):
                 state = await self._run(before)
             output = await self._output(state)
             self._note(paused=_id_of(state) if state.next else "", answer=output if _is_open(state) else "")

@@ -18,9 +18,9 @@ from hashlib import sha256
 from langgraph.store.base import BaseStore, GetOp, Item, Op, PutOp, Result, SearchOp
 from langgraph.store.memory import InMemoryStore
 
+from ..._lowlevel.storage import entries_confirmed, read_confirmed
 from ...errors import ConfigurationError, Conflict, StorageFull
 from ...storage import Bucket, Delete, Put
-from ...storage._store_access import entries_confirmed, read_confirmed
 from ..sessions._history_store import FORGOTTEN_S
 from ..sessions._open_and_list import _opened
 from ..tools._result_formatting import whole_text_of

@@ -17,6 +17,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Protocol, runtime_checkable
 
+from ..._lowlevel import Handling
 from ..._strings import clip
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
@@ -128,7 +129,7 @@ async def _decision(turn: HostedTurn, call: PausedCall) -> str:
 
 
 async def _withdraw(ctx: Context, message_ids: Collection[str]) -> None:
-    if any(message_ids) and isinstance(desk := ctx._host.approvals, _WithdrawingDesk):
+    if any(message_ids) and isinstance(desk := Handling(ctx).host.approvals, _WithdrawingDesk):
         await desk._withdraw_stored(ctx.me, set(message_ids) - {""})
 
 

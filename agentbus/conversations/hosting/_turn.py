@@ -20,11 +20,11 @@ from types import SimpleNamespace
 from typing import Any, ClassVar, TypeVar
 
 from ..._abandoned_tasks import let_go
+from ..._lowlevel.storage import TurnContext
 from ..._strings import clip
 from ...approvals import asks_for, question_of
 from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, said
 from ...storage.turns import step_in_pieces
-from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
 from .._remote_errors import own_errors

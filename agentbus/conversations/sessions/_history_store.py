@@ -15,11 +15,10 @@ from contextlib import contextmanager
 from dataclasses import replace
 from math import ceil, inf
 
+from ..._lowlevel.storage import PendingWrite, pending_write, read_confirmed
 from ..._validation import Lifetime
 from ...errors import CheckpointInvalid, Conflict, StorageFull
 from ...storage import Delete, Put
-from ...storage._pending_write import PendingWrite
-from ...storage._store_access import pending_write, read_confirmed
 from ...storage._store_interface import Store
 from ._codec import decode_head, encode_head
 from ._model import Head, SessionLost

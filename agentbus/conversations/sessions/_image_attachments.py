@@ -17,6 +17,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ..._lowlevel import Bus, Handling
+from ..._lowlevel.storage import TurnContext
 from ..._state_folders import content_folder
 from ..._validation import Lifetime, shown
 from ...agents._handler_context import Context
@@ -25,9 +27,7 @@ from ...content._cid import Cid
 from ...content._node_backend import ContentBackend, leave_store, may_read, open_store
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
-from ...messaging._bus import Bus
 from ...storage._store_interface import Store
-from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Image, Said
 from .._wire_messages import Attachment
 
@@ -276,7 +276,7 @@ def _sender_may_read_all(ctx: Context, root: Cid) -> bool:
 
 
 def _sender_may_read(ctx: Context, trees: Sequence[Tree]) -> bool:
-    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+    inbound = Handling(ctx).inbound
     if inbound is None:  # the agent itself asks
         return True
     trees = [tree for tree in trees if not tree.group]  # the members of a group are unknown here

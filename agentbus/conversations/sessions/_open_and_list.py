@@ -14,6 +14,8 @@ from typing import get_args
 from unicodedata import normalize
 from weakref import WeakKeyDictionary
 
+from ..._lowlevel import Bus, node_local, site_of
+from ..._lowlevel.storage import JournalStore, TurnContext, get_confirmed
 from ..._model_and_tool_metrics import metered_turn
 from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, default
 from ..._subjects import check_text
@@ -28,12 +30,7 @@ from ...errors import (
     SubjectError,
     Unauthorized,
 )
-from ...messaging._bus import Bus
-from ...messaging._site_placement import site_of
 from ...storage import Bucket, Delete
-from ...storage._store_access import get_confirmed
-from ...storage.turns._journal_store import JournalStore
-from ...storage.turns._replaying_context import TurnContext
 from ...transports._interface import Transport
 from .._chat_types import Said
 from .._wire_messages import Ask
@@ -207,7 +204,7 @@ async def _delete_temporary(ctx: Context, name: str, *, interrupted: bool) -> No
     with suppress(AgentBusError, TimeoutError):  # it expires in any case
         async with asyncio.timeout(DELETE_S):
             if interrupted:
-                journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, ctx.message_id)
+                journal = await node_local(ctx, JournalStore).journal(ctx.me, ctx.message_id)
                 if (await journal.read()).ended is None:
                     return
             await delete_session(ctx.transport, ctx.realm, ctx.me, name)
@@ -278,7 +275,7 @@ class _WritableBuckets(dict[str, Bucket]):
 
 
 async def _opened(ctx: Context) -> Bucket:
-    opened = ctx._port().bus.shared(_WritableBuckets)
+    opened = node_local(ctx, _WritableBuckets)
     if ctx.me not in opened:
         bucket = await _bucket(ctx.transport, ctx.realm)
         try:

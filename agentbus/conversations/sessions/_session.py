@@ -10,9 +10,9 @@ from operator import is_
 from typing import Any, TypeAlias
 from weakref import ref
 
+from ..._lowlevel.storage import TurnContext
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, StorageFull
-from ...storage.turns._replaying_context import TurnContext
 from .._chat_types import Said
 from .._handled_request import request_id
 from .._wire_messages import Ask

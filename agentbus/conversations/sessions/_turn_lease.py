@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
+from ..._lowlevel import port_of
+from ..._lowlevel.storage import HolderLiveness, get_confirmed
 from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded, StorageFailed, StorageFull
 from ...storage import Bucket, Entry
-from ...storage._store_access import get_confirmed
 from ...storage.leases import Holder, LeaseConfig, Leases
-from ...storage.leases._holder_liveness import HolderLiveness
 from ._history_store import FORGOTTEN_S
 
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)
@@ -84,4 +84,4 @@ class _Store:
 
 def holder_liveness(ctx: Context) -> HolderLiveness:
     """Return a liveness check for the node of another turn. It allows that node 12 polls to reconnect."""
-    return HolderLiveness(ctx._port(), ctx.peers, looks=12)  # pyright: ignore[reportPrivateUsage]
+    return HolderLiveness(port_of(ctx), ctx.peers, looks=12)

@@ -16,13 +16,12 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import ContextVar
 from typing import TypeAlias
 
+from ..._lowlevel import report_wait
+from ..._lowlevel.frames import ON_WAIT, RequestCall
 from ..._model_and_tool_metrics import turn_step
 from ..._strings import clip
 from ...agents._handler_context import Context
 from ...approvals import AwaitedApproval, question_of
-from ...messaging._port_replies import send_note
-from ...messaging._request_call import ON_WAIT, RequestCall
-from ...messaging._serialization import Signs
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
 """Takes an approval's name, and returns a context that lasts while the person is being asked."""
@@ -45,14 +44,9 @@ def _reported(approval: str, ctx: Context, listeners: tuple[Listener, ...]) -> G
     with turn_step(ctx, "approval", approval), ExitStack() as stack:
         for listener in listeners:
             stack.enter_context(listener(approval))
-        _tell_requester(ctx, approval)
-        stack.callback(_tell_requester, ctx, "")
+        report_wait(ctx, approval)
+        stack.callback(report_wait, ctx, "")
         yield
-
-
-def _tell_requester(ctx: Context, approval: str) -> None:
-    note = Signs.Note(waits_for=approval, question_id=question_of(approval))
-    send_note(ctx._port(), ctx._inbound, ctx._index, note)  # pyright: ignore[reportPrivateUsage]
 
 
 class ToolTimer:

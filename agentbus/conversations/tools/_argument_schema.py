@@ -29,11 +29,11 @@ from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core import CoreSchema, core_schema
 
+from ..._lowlevel import is_message_type
 from ..._strings import clip
 from ..._validation import signature_of
 from ...agents._handler_context import Context
 from ...errors import DefinitionError, said
-from ...messaging._serialization import is_message_type
 
 _INTEGERS = ("int32", "int64", "uint32", "uint64", "sint32", "sint64", "fixed32", "fixed64", "sfixed32", "sfixed64")
 _KINDS: dict[int, dict[str, Any]] = {

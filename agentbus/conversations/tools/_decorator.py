@@ -11,10 +11,9 @@ from functools import partial
 from types import FrameType
 from typing import Any, TypeVar, cast, overload
 
+from ..._lowlevel import AT_ONCE
+from ..._lowlevel.decorators import BRINGS, NEEDS, Rpc, check_approval
 from ...agents._agent import Agent
-from ...agents._behavior_collection import BRINGS, NEEDS, Rpc
-from ...agents._behavior_specs import AT_ONCE
-from ...agents._decorator_validation import check_approval
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...approvals import question_of

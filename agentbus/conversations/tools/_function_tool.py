@@ -10,12 +10,12 @@ from functools import partial
 from typing import Any, Protocol
 
 from ..._abandoned_tasks import let_go
+from ..._lowlevel import Executor
+from ..._lowlevel.decorators import BRINGS
 from ..._model_and_tool_metrics import tool_call
 from ..._strings import clip
-from ...agents._behavior_collection import BRINGS
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, DefinitionError, said
-from ...runtime._work_executor import Executor
 from .._chat_types import ToolDefinition
 from ._approval_wait_notices import ToolTimer
 from ._argument_schema import WrongArguments

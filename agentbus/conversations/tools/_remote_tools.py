@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from functools import partial
 from weakref import WeakKeyDictionary
 
+from ..._lowlevel import full_name
 from ..._model_and_tool_metrics import call_elsewhere, tool_call
 from ..._strings import clip
 from ..._subjects import check_name
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, SchemaMismatch, said
-from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from ...transports._interface import Transport
 from .._chat_types import ToolDefinition

@@ -13,8 +13,8 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 from pydantic_core import to_json
 
+from ..._lowlevel import traced
 from ...errors import said
-from ...observability._loggers import traced
 from .._chat_types import ToolDefinition
 
 SECRET = "(secret)"

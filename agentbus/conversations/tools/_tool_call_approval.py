@@ -11,11 +11,11 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+from ..._lowlevel import Handling, full_name
+from ..._lowlevel.storage import TurnContext
 from ...agents._handler_context import Context
 from ...approvals import ApprovalDesk, AwaitedApproval, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
-from ...messaging._serialization import full_name
-from ...storage.turns._replaying_context import TurnContext
 from ._approval_wait_notices import report_to, waiting
 from ._codec import ToolApproval
 from ._result_formatting import error_text, whole_text_of
@@ -120,7 +120,7 @@ async def wait_for(approval: ApprovalRule, tool: str, arguments: Mapping[str, An
 
 def desk_for(approval: ApprovalRule, tool: str, ctx: Context) -> ApprovalDesk:
     """Return the node's approvals agent. Raises `ConfigurationError` if the node has none."""
-    desk = ctx._host.approvals  # pyright: ignore[reportPrivateUsage]
+    desk = Handling(ctx).host.approvals
     if desk is None:
         raise ConfigurationError(
             f"tool {tool!r} needs a person's approval ({approval.name}), but node {ctx.node!r} has no approvals "
@@ -138,7 +138,7 @@ def _shown(origin: str, arguments: Mapping[str, Any]) -> bytes:
 def _question(approval: str, tool: str, payload: bytes, ctx: Context) -> Question:
     if len(payload) > MAX_BYTES:
         raise PayloadTooLarge(f"the call has {len(payload)} bytes, but a person can approve at most {MAX_BYTES}")
-    _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+    cause = Handling(ctx).cause
     first = "" if isinstance(cause, str) else cause.first
     return Question(
         approval=approval,

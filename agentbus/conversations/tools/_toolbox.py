@@ -10,10 +10,10 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeAlias
 
+from ..._lowlevel import record_activity
 from ..._model_and_tool_metrics import tool_call
 from ..._strings import clip
 from ...agents._handler_context import Context
-from .._call_recording import act
 from .._chat_types import Call, ToolDefinition
 from ._codec import NAME
 from ._function_tool import FunctionTool, Tool, ToolFailed, as_tool
@@ -43,7 +43,7 @@ class Toolbox:
             tool_names = ", ".join(self._tools) or "none"
             return f"There is no tool {clip(call.name, 80)!r}. The tools are: {tool_names}."
         secret = has_secrets(tool.offer)
-        with act(ctx, f"calls {call.name}", arguments=SECRET if secret else call.arguments) as facts:
+        with record_activity(ctx, f"calls {call.name}", arguments=SECRET if secret else call.arguments) as facts:
             result = await _metered(tool, call.arguments, ctx)
             fact_name = "error" if isinstance(result, FailureText) else "result"
             facts[fact_name] = SECRET if secret else str(result)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import blake2s
 
+from ..._lowlevel.telemetry import AgentStatistics, NodeStatistics
 from ...faults import ERRING, OVERLOADED, SLOW
-from ...observability._counters import AgentStatistics, NodeStatistics
 from ...peers import PeerId
 from ._config import WatchConfig
 from ._model import ERRORS, LATENCY, QUEUE, Load, Measured

@@ -12,9 +12,9 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from ..._lowlevel import full_name
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, ConfigurationError, TooFewReplies
-from ...messaging._serialization import full_name
 from .._weight_layout import ModelLayout, order
 from ._codec import GossipIdentity, LearnerState, LearnerStateQuery, short_hash
 from ._shared_and_frozen_weights import GossipModel

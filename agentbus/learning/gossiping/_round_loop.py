@@ -8,9 +8,9 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from ..._lowlevel.frames import SLOWEST
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, AgentStopped, said
-from ...messaging._large_message_sender import SLOWEST
 from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
 from .._weight_layout import ModelLayout
 from .._weight_serialization import Array, Vector

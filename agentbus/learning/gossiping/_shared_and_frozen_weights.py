@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from ..._lowlevel.frames import MOST
 from ...errors import ConfigurationError
-from ...messaging._large_message_sender import MOST
 from .._model import WRONG_SHAPE
 from .._weight_layout import ArrayKind, ModelLayout, digest
 from .._weight_serialization import Array, Vector, Weights

@@ -9,12 +9,10 @@ from itertools import count
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from ..._lowlevel.storage import CONFIG, LeaderElection, OutcomeUnknown, get_confirmed, open_election_bucket
 from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, Unauthorized
 from ...storage import Bucket
-from ...storage._pending_write import OutcomeUnknown
-from ...storage._store_access import get_confirmed
-from ...storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
 from .._weight_serialization import Weights, pack
 from ..privacy._epsilon_accounting import Account, latest
 from ._codec import encode

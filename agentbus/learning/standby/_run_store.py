@@ -16,9 +16,8 @@ from typing import TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
+from ..._lowlevel.storage import REFUSALS, OutcomeUnknown, backend_of, pending_write
 from ...errors import Conflict, NotConnected, StorageFailed
-from ...storage._pending_write import REFUSALS, OutcomeUnknown
-from ...storage._store_access import backend_of, pending_write
 from ...storage._store_interface import Put, Store
 from ._codec import decode, encode
 from ._model import Record

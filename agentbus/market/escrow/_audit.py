@@ -9,9 +9,10 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass
 
+from ..._lowlevel import hub_transport
+from ..._lowlevel.storage import last_confirmed
 from ...errors import StorageFailed
-from ...messaging._site_placement import hub_transport
-from ...transports._interface import Transport, last_confirmed
+from ...transports._interface import Transport
 from ._codec import read_record
 from ._model import (
     HEAD,

@@ -13,9 +13,9 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ..._backoff import backoff_s
+from ..._lowlevel import Speaker, hub_storage_hint
 from ..._storage_defaults import STORAGE_S
 from ..._validation import number
-from ...agents._request_and_gather import Speaker
 from ...errors import (
     Busy,
     DeadlineExceeded,
@@ -26,7 +26,6 @@ from ...errors import (
     StorageFailed,
     TooFewReplies,
 )
-from ...messaging._site_placement import hub_storage_hint
 from .._model import Reason, Refusal
 from ._codec import (
     EscrowAnswer,

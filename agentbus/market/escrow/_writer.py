@@ -13,10 +13,9 @@ from itertools import count
 
 from structlog.typing import FilteringBoundLogger
 
+from ..._lowlevel.storage import OutcomeUnknown, backend_of, pending_write
 from ...errors import AgentBusError, Busy, Closed, Conflict, StorageFailed, StorageFull
 from ...storage import Bucket, Put
-from ...storage._pending_write import OutcomeUnknown
-from ...storage._store_access import backend_of, pending_write
 from ...transports._interface import Transport
 from .._model import Refusal, Tick
 from ._codec import read_record, write_record

@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..._inspection._problem_tracking import Problem
+from ..._lowlevel.telemetry import TEXT_CHARACTERS, HistoryWriter
 from ...errors import AgentBusError, ConfigurationError, Refused
-from ...messaging._realm_event_history import TEXT_CHARACTERS, HistoryWriter
 from ._network import NetworkFacts
 from ._pending import TIMEOUT_S
 

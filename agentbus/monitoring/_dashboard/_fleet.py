@@ -9,8 +9,7 @@ from functools import partial
 from itertools import islice
 
 from ..._inspection._discovery import Service
-from ...messaging._realm_event_history import HistoryEntry
-from ...observability._counters import Backlog
+from ..._lowlevel.telemetry import Backlog, HistoryEntry
 from ._samples import HOUR_S, AgentSamples
 
 MAX_ABSENT = 1000

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ...messaging._realm_event_history import HISTORY_S, HistoryEntry
+from ..._lowlevel.telemetry import HISTORY_S, HistoryEntry
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -21,11 +21,11 @@ from ..._inspection._broker_observer import PARTS, BrokerObserver
 from ..._inspection._discovery import Census, Service, read_services
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
+from ..._lowlevel import full_name
+from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, ensure_history, follow_history, history_spec
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
-from ...messaging._realm_event_history import HistoryEntry, HistoryWriter, ensure_history, follow_history, history_spec
-from ...messaging._serialization import full_name
 from ...runtime._node import Node
 from ...transports._interface import Consumption, Headers, Inspecting, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures

@@ -11,12 +11,10 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..._inspection._dead_letters import all_letters, durable_of, error_type_of
+from ..._inspection._dead_letters import all_letters, dead_letter_state, durable_of, error_type_of
 from ..._inspection._queries import CommandConnection
-from ...messaging._dead_letters import DeadLetter
+from ..._lowlevel.telemetry import DeadLetter
 from ...runtime._node import Node
-from ...transports._interface import Inspecting
-from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 
 if TYPE_CHECKING:
     from ..._inspection._approvals import ListedCall
@@ -86,13 +84,8 @@ class PendingWork:
     async def read_letters(self) -> None:
         """Read the new letters. Read all letters again only if some were deleted."""
         node = self._node
-        assert isinstance(node.transport, Inspecting)
         async with self._reading_letters:
-            try:
-                state = await node.transport.stream_state(node.streams.dead)
-            except ApiError as error:
-                if error.number != STREAM_MISSING:
-                    raise
+            if (state := await dead_letter_state(node)) is None:
                 self.letters, self._stored = [], (0, 0)  # Creating the streams here would give them the default limits.
                 return
             messages, last = self._stored

@@ -8,8 +8,7 @@ from dataclasses import replace
 
 from ..._inspection._broker_problems import VIEW, ExpiryDate, broker_problems, expiry_problems
 from ..._inspection._problem_tracking import Problem, ProblemTracker
-from ...messaging._realm_event_history import HistoryWriter
-from ...runtime._node_identity_interface import IDENTITY_EXPIRED
+from ..._lowlevel.telemetry import IDENTITY_EXPIRED, HistoryWriter
 from ._agent_problems import agent_problems
 from ._fleet import GAP_S
 from ._history_index import reported_expiries

@@ -13,7 +13,7 @@ from ..._inspection._dead_letters import payload_text
 from ..._inspection._discovery import Service
 from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
-from ...messaging._realm_event_history import HistoryEntry
+from ..._lowlevel.telemetry import HistoryEntry
 from ._broker_view import broker_view
 from ._history_index import (
     FAILURES,

@@ -33,6 +33,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from ..._storage_defaults import GATEWAY_BUCKET
 from ..._subjects import check_name
 from ...errors import ConfigurationError
 
@@ -43,8 +44,6 @@ ENROL_TYPE = "agentbus-wire-v1-EnrolmentRequest"
 """The type of an enrolment request, as a token of a subject."""
 APPROVING = ("agentbus-wire-v1-WaitingRequest", "agentbus-wire-v1-AnswerRequest")
 """The types of an approver's requests."""
-GATEWAY_BUCKET = "agentbus-gateway"
-"""The bucket that every realm has for its gateways. Each agent may write the keys under its own name."""
 ROLES = ("agent", "approver", "enroller", "joiner", "observer", "operator")
 _READ = ("STREAM.INFO.{s}", "STREAM.MSG.GET.{s}")
 _CONSUME = ("CONSUMER.CREATE.{s}.*", "CONSUMER.INFO.{s}.*", "CONSUMER.MSG.NEXT.{s}.*")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
-from contextlib import aclosing, contextmanager
+from contextlib import AbstractContextManager, aclosing, contextmanager
 from contextvars import ContextVar
 from inspect import isawaitable
 from typing import Any, TypeVar, cast
@@ -93,6 +93,11 @@ def _doing(step: StepId) -> Generator[None, None, None]:
         yield
     finally:
         _within.reset(before)
+
+
+def step_scope(name: str) -> AbstractContextManager[None]:
+    """Prefix the names of all steps within the block, so that they cannot match the steps of another scope."""
+    return _doing(StepId(name, 0))
 
 
 class TurnContext(Context):

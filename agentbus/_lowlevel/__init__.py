@@ -1,0 +1,74 @@
+"""The interface that capabilities use beyond the public API.
+
+A capability imports only public names, this package and the shared helpers, which are the private modules at the top of
+``agentbus``. ``tests/test_core_boundary.py`` checks that rule. This module has what most capabilities need:
+
+* State for each node: `node_local`, and `bus_of` for the node's clock, subjects and guard.
+* A sender: `Speaker` is a `Node` or a `Context`, and `port_of` returns the object that sends for it.
+* The lifecycle of agents and nodes: `is_hosted`, `kept`, `present`, `NodeExtension` and `HealingHooks`.
+* Type names and serialization: `full_name`, `serialize` and `parse_json`.
+* The placement of streams at a hub or a site: `site_of`, `hub_of` and `hub_transport`.
+* Logging: `logger_of` and `get_logger`.
+
+The modules `decorators`, `frames`, `security`, `storage` and `telemetry` serve the few capabilities that go deeper.
+Before you add a name, consider giving the core an operation that does the whole job.
+"""
+
+from __future__ import annotations
+
+from ..agents._agent import default_name, is_hosted, kept, present, set_default_name
+from ..agents._behavior_specs import AT_ONCE
+from ..agents._cross_thread_calls import in_loop
+from ..agents._handler_context import bus_of
+from ..agents._healing_hooks import HealingHooks
+from ..agents._request_and_gather import Speaker
+from ..agents._send_argument_validation import pair_of
+from ..messaging._bus import Bus
+from ..messaging._sending_port import Port
+from ..messaging._serialization import full_name, is_message_type, parse_json, serialize
+from ..messaging._site_placement import HUB, hub_of, hub_storage_hint, hub_transport, site_of
+from ..observability._loggers import get_logger, traced
+from ..runtime._node_state import NodeExtension
+from ..runtime._withdrawal import Withdrawal
+from ..runtime._work_executor import Executor
+from ._answers import AnswerControl
+from ._reports import record_activity, report_wait
+from ._speakers import Handling, TaggedSpeaker, logger_of, node_local, port_of
+
+__all__ = [
+    "AT_ONCE",
+    "HUB",
+    "AnswerControl",
+    "Bus",
+    "Executor",
+    "Handling",
+    "HealingHooks",
+    "NodeExtension",
+    "Port",
+    "Speaker",
+    "TaggedSpeaker",
+    "Withdrawal",
+    "bus_of",
+    "default_name",
+    "full_name",
+    "get_logger",
+    "hub_of",
+    "hub_storage_hint",
+    "hub_transport",
+    "in_loop",
+    "is_hosted",
+    "is_message_type",
+    "kept",
+    "logger_of",
+    "node_local",
+    "pair_of",
+    "parse_json",
+    "port_of",
+    "present",
+    "record_activity",
+    "report_wait",
+    "serialize",
+    "set_default_name",
+    "site_of",
+    "traced",
+]

@@ -1,0 +1,41 @@
+"""Control over a streaming reply, for code that reads the reply on behalf of someone else."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from ..agents._streamed_replies import Answer
+from ..errors import AgentBusError
+from ..messaging._serialization import LARGE_TYPE
+
+# pyright: reportPrivateUsage=false
+
+
+class AnswerControl:
+    """The state behind an `Answer`."""
+
+    __slots__ = ("_answer",)
+
+    def __init__(self, answer: Answer[Any]) -> None:
+        self._answer = answer
+
+    @property
+    def requests(self) -> Sequence[Any]:
+        """The requests that the answer has sent."""
+        return self._answer._calls
+
+    def unread_sizes(self, skip: int) -> Iterator[int]:
+        """Yield the bytes of each unread chunk after the first `skip`. Stop at an error, a large chunk or the end."""
+        reading = self._answer._reading
+        for _, kind, payload in list(reading.items)[skip:] if reading is not None else ():
+            if kind == LARGE_TYPE or not isinstance(payload, bytes):
+                return
+            yield len(payload)
+
+    def interrupt(self, error: AgentBusError) -> None:
+        """Make the reader raise an error after the chunks that have arrived. Any thread may call this method."""
+        if (reading := self._answer._reading) is not None:
+            with suppress(RuntimeError):  # The node's loop may be closed.
+                self._answer._port.bus.loop.call_soon_threadsafe(reading.put, (None, None, error))

@@ -1,0 +1,50 @@
+"""Reports of what a handler is doing, for its requester and for ``agentbus why``."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import contextmanager
+
+from .._strings import clip
+from ..agents._handler_context import Context
+from ..approvals import question_of
+from ..bidding._job_records import JobRecords
+from ..messaging._port_replies import send_note
+from ..messaging._serialization import Cause, Frame, Signs
+
+# pyright: reportPrivateUsage=false
+
+LONGEST = 100
+"""Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
+
+
+@contextmanager
+def record_activity(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]]:
+    """Record the activity in the block when the block ends.
+
+    Args:
+        ctx: The context of the message being handled.
+        what: A description of the activity.
+        facts: Details to record. The block may add more. If it raises, the exception type is added.
+    """
+    bus, (hops, cause) = ctx._port().bus, ctx._cause()
+    number, at_us = bus.take_numbers(1), bus.clock_us()
+    try:
+        yield facts
+    except BaseException as error:
+        facts["error"] = type(error).__name__ if isinstance(error, Exception) else "cancelled"
+        raise
+    finally:
+        description = ", ".join([what, *(f"{name} {fact}" for name, fact in facts.items())])
+        subject = f"{bus.subjects.realm}.does.{clip(description, LONGEST)}"
+        causes = [(cause, 1)] if isinstance(cause, Cause) else []
+        bus.causes.sent(subject, Frame("", ctx.me, bus.epoch, hops, number, at_us, [b""], causes=causes))
+        facts["message"] = ctx.message_id
+        key = (ctx.me, bus.epoch, number)
+        bus.shared(JobRecords).decisions.note(ctx.log, key, ctx.me, what, tuple(facts), tuple(facts.values()), at_us)
+
+
+def report_wait(ctx: Context, approval: str) -> None:
+    """Notify the requester that the handler waits for an approval. An empty name ends the wait."""
+    note = Signs.Note(waits_for=approval, question_id=question_of(approval))
+    send_note(ctx._port(), ctx._inbound, ctx._index, note)

@@ -1,0 +1,119 @@
+"""Access to the node behind a `Context` or a `Node`, and to the message that a context handles."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, TypeVar, cast
+
+from .. import _upward as upward
+from ..agents._agent_and_node_views import AgentView
+from ..agents._handler_context import Context, DerivedTrace
+from ..agents._request_and_gather import Speaker
+from ..messaging._bus import Bus
+from ..messaging._inbound_message import Inbound
+from ..messaging._sending_port import Port
+from ..messaging._serialization import Cause
+from ..peers import PeerView
+
+if TYPE_CHECKING:
+    from ..runtime._agent_view import AgentHost
+
+# pyright: reportPrivateUsage=false
+
+T = TypeVar("T")
+
+
+def port_of(speaker: Speaker) -> Port:
+    """Return the object that sends the messages of a node or a context."""
+    return speaker._port()
+
+
+def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
+    """Return the node's only instance of `kind`. It is created on first use, and its ``aclose`` runs at the stop."""
+    return speaker._port().bus.shared(kind)
+
+
+def logger_of(speaker: Speaker) -> upward.FilteringBoundLogger:
+    """Return the logger of a node or a context."""
+    return speaker._logger()
+
+
+class Handling:
+    """The state behind a `Context`: its agent, and the message that the agent is handling."""
+
+    __slots__ = ("_ctx",)
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+
+    @property
+    def host(self) -> AgentView:
+        """The running agent."""
+        return self._ctx._host
+
+    @property
+    def drain_s(self) -> float:
+        """The seconds that the agent's handlers get to finish when the node stops."""
+        return cast("AgentHost", self._ctx._host)._node.drain_s
+
+    @property
+    def inbound(self) -> Inbound | None:
+        """The frame that contains the message, or None if the context has no message."""
+        return self._ctx._inbound
+
+    @property
+    def index(self) -> int:
+        """The position of the message in its frame."""
+        return self._ctx._index
+
+    @property
+    def attempt(self) -> int:
+        """The number of this delivery, from 1."""
+        return self._ctx._attempt[0]
+
+    @property
+    def cause(self) -> Cause | str:
+        """The cause that outgoing messages carry. It is only a traceparent if the context has no message."""
+        return self._ctx._cause()[1]
+
+    @property
+    def trace(self) -> str:
+        """The traceparent of the handler's span, or an empty string."""
+        return self._ctx._trace
+
+    def set_trace(self, traceparent: str, *, derived: bool = False) -> None:
+        """Set `trace`. Messages do not carry a `derived` traceparent, because their receivers can compute it."""
+        self._ctx._trace = DerivedTrace(traceparent) if derived else traceparent
+
+
+class TaggedSpeaker(Speaker):
+    """Sends on behalf of a node or a context.
+
+    Args:
+        tag: A string that the cause of each request carries. Without a tag, the speaker does not inherit the context's
+            deadline, so it can finish work, such as a payment, after that deadline.
+    """
+
+    __slots__ = ("_speaker", "_tag")
+
+    def __init__(self, speaker: Speaker, tag: str = "") -> None:
+        self._speaker = speaker
+        self._tag = tag
+
+    def _port(self) -> Port:
+        return self._speaker._port()
+
+    def _peers(self) -> PeerView:
+        return self._speaker._peers()
+
+    def _logger(self) -> upward.FilteringBoundLogger:
+        return self._speaker._logger()
+
+    def _cause(self) -> tuple[int, Cause | str]:
+        hops, cause = self._speaker._cause()
+        if not self._tag:
+            return hops, cause
+        return hops, Cause("", "", None, cause, self._tag) if isinstance(cause, str) else cause._replace(tab=self._tag)
+
+    def _remaining_s(self) -> float | None:
+        return self._speaker._remaining_s() if self._tag else None

@@ -1,0 +1,37 @@
+"""Confirmed reads, writes whose outcome may be unknown, elections, and the journals of durable turns."""
+
+from __future__ import annotations
+
+from ..messaging._durable_streams import DurableStreams
+from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
+from ..storage._store_access import backend_of, entries_confirmed, get_confirmed, pending_write, read_confirmed
+from ..storage.leases._holder_liveness import HolderLiveness
+from ..storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
+from ..storage.leases._name_lease import NameLease
+from ..storage.turns._journal_store import JournalStore
+from ..storage.turns._replaying_context import TurnContext, step_scope
+from ..transports._domains import DomainTransport
+from ..transports._interface import last_confirmed, makes_streams
+
+__all__ = [
+    "CONFIG",
+    "REFUSALS",
+    "DomainTransport",
+    "DurableStreams",
+    "HolderLiveness",
+    "JournalStore",
+    "LeaderElection",
+    "NameLease",
+    "OutcomeUnknown",
+    "PendingWrite",
+    "TurnContext",
+    "backend_of",
+    "entries_confirmed",
+    "get_confirmed",
+    "last_confirmed",
+    "makes_streams",
+    "open_election_bucket",
+    "pending_write",
+    "read_confirmed",
+    "step_scope",
+]
