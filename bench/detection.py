@@ -33,7 +33,7 @@ PUBLISHED = {"windowedGaussian": 22.0, "relativeEntropy": 50.0}
 """The correct scores of published detectors on the subset of the corpus for which the bars were set."""
 PART = 35
 """The number of files in that subset."""
-BARS = {"default": (42.0, 200_000.0), "best": (58.0, 5_000.0)}
+BARS = {"default": (42.0, 200_000.0), "best": (58.0, 5_000.0), "novelty": (72.0, 20_000.0)}
 """For each detector, the minimum score and the minimum points per second."""
 OTHERS = ("range", "mean-range", "day-range", "ewma", "entropy")
 REFERENCES = "Reference scores on the subset of 35 files: out of range by 5% 41.5, KNN-CAD 53.0, Numenta HTM 66.6"

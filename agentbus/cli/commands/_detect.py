@@ -45,7 +45,7 @@ from agentbus.tables._binary_file_detection import START_BYTES, check_is_text
 from .. import _output as output
 from .._error_output import UsageError
 
-NAMES = "default, best, range, mean-range, day-range, ewma, entropy, half-space-trees, river-gaussian"
+NAMES = "default, best, novelty, range, mean-range, day-range, ewma, entropy, half-space-trees, river-gaussian"
 __all__ = ["SHOWN", "TIME", "BadInput", "Record", "detect", "read", "time_s"]
 
 TIME = "timestamp"

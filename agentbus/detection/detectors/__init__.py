@@ -18,6 +18,7 @@ from ._ensembles import EachValue, Together, best, default
 from ._ewma import ZScore
 from ._half_space_trees import HalfSpaceTrees
 from ._interface import BadRecord, Detector, ExtraMissing, SnapshotInvalid, UnknownDetector, Value
+from ._novelty import Novelty
 from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
 from ._relative_entropy import RelativeEntropy
 from ._river_adapter import RiverModel, gaussian
@@ -31,6 +32,7 @@ __all__ = [
     "ExtraMissing",
     "HalfSpaceTrees",
     "MeanOutOfRange",
+    "Novelty",
     "OutOfRange",
     "RelativeEntropy",
     "RiverModel",
@@ -48,6 +50,7 @@ DETECTORS: Mapping[str, Callable[[], Detector]] = MappingProxyType(
     {
         "default": default,
         "best": best,
+        "novelty": Novelty,
         "range": OutOfRange,
         "mean-range": MeanOutOfRange,
         "day-range": DayOutOfRange,

@@ -142,7 +142,7 @@ def default() -> Together:
 
 
 def best() -> Together:
-    """Create the most accurate built-in detector.
+    """Create an accurate detector that raises few false alarms.
 
     The detector follows three quantities: the value, the recent mean of the values, and the value's distance from the
     usual value at this time of day. It flags a record if any of these quantities leaves the range observed so far.

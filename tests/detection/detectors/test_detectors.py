@@ -118,7 +118,7 @@ def test_together_takes_its_parts_for_independent_witnesses() -> None:
         assert both.score(0.0, x) == pytest.approx(expected)
 
 
-@pytest.mark.parametrize("name", ["default", "best"])
+@pytest.mark.parametrize("name", ["default", "best", "novelty"])
 def test_scores_are_the_same_on_any_scale(name: str) -> None:
     rng = random.Random(6)
     small, large = make(name), make(name)

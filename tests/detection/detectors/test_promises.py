@@ -129,7 +129,7 @@ def test_the_first_change_of_a_constant_stream_is_as_abnormal_as_can_be(name: st
     assert detector.score(3000.0, 4.5) == 1.0
 
 
-@pytest.mark.parametrize("name", ["default", "best", "range", "mean-range", "ewma", "entropy"])
+@pytest.mark.parametrize("name", ["default", "best", "novelty", "range", "mean-range", "ewma", "entropy"])
 def test_no_reading_is_not_learned(name: str) -> None:
     one, two = make(name), make(name)
     for at, x in wave(400):
