@@ -86,7 +86,12 @@ class Child:
 
 @asynccontextmanager
 async def child(
-    target: str, options: dict[str, Any], *, python: str = sys.executable, deadline_s: float = 60.0
+    target: str,
+    options: dict[str, Any],
+    *,
+    python: str = sys.executable,
+    deadline_s: float = 60.0,
+    packages: Path = ROOT,
 ) -> AsyncGenerator[Child]:
     """Run ``MODULE:FUNCTION`` in a separate process, and stop the process at the end of the block.
 
@@ -95,11 +100,12 @@ async def child(
         options: The keyword arguments of the function.
         python: The interpreter.
         deadline_s: The seconds after which the child exits by itself.
+        packages: A folder whose packages take precedence over the packages of this checkout.
     """
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    environment = {**os.environ, "PYTHONPATH": f"{packages}{os.pathsep}{ROOT}"}
     with tempfile.NamedTemporaryFile(prefix="bench-", suffix=".log") as errors:
         process = await create_subprocess_exec(
-            *(python, "-m", "bench.child", target, json.dumps(options), str(deadline_s)),
+            *(python, "-P", "-m", "bench.child", target, json.dumps(options), str(deadline_s)),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=errors,
