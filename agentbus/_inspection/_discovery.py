@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime
+from functools import cache
 from typing import Any, NamedTuple, TypeVar, cast
 
 from ..observability._counters import Backlog, ModelCounters, Outage, RunningTurn, ToolCounters
@@ -119,7 +120,10 @@ class ReplyOrigin(NamedTuple):
 
 def read_reply_origin(answer: bytes) -> ReplyOrigin:
     """Identify the sender of a reply. Missing fields are empty."""
-    body = _object(answer)
+    return _origin(_object(answer))
+
+
+def _origin(body: Mapping[str, Any]) -> ReplyOrigin:
     metadata = _mapping(body, "metadata")
     realm, node, epoch = (_text(metadata, key) for key in ("realm", "node", "epoch"))
     return ReplyOrigin(_text(body, "id"), realm, node, epoch, _whole(_text(metadata, "agents")))
@@ -133,6 +137,10 @@ def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[S
         _service(info_by_id.get(identity, {}), statistics_by_id.get(identity, {}))
         for identity in {**info_by_id, **statistics_by_id}
     ]
+    return _in_order(services)
+
+
+def _in_order(services: Iterable[Service]) -> list[Service]:
     return sorted(services, key=lambda service: (service.realm, service.name, service.node, service.id))
 
 
@@ -189,11 +197,16 @@ def _by_name(kind: type[V], body: Mapping[str, Any]) -> dict[str, V]:
 def _value(kind: type[V], body: Mapping[str, Any]) -> V:
     """Build a dataclass from the fields that have the type of their default."""
     found: dict[str, Any] = {}
-    for each in fields(kind):
-        value = body.get(each.name)
-        if type(value) is type(each.default) and (not isinstance(value, float) or math.isfinite(value)):
-            found[each.name] = value
+    for name, default in _defaults(kind):
+        value = body.get(name)
+        if type(value) is type(default) and (not isinstance(value, float) or math.isfinite(value)):
+            found[name] = value
     return kind(**found)
+
+
+@cache
+def _defaults(kind: type[Any]) -> tuple[tuple[str, object], ...]:
+    return tuple((each.name, each.default) for each in fields(kind))
 
 
 def _endpoint(
@@ -223,7 +236,8 @@ def _behaviors(info: Mapping[str, Any], stats: Mapping[str, Any], metadata: Mapp
 
 
 def _texts(metadata: Mapping[str, Any], key: str) -> dict[str, str]:
-    listed = _object(_text(metadata, key).encode())
+    text = _text(metadata, key)
+    listed = _object(text.encode()) if text else {}  # The text is usually absent, and a parse error is slow.
     return {name: _text(listed, name) for name in listed}
 
 
@@ -253,7 +267,7 @@ def _text(body: Mapping[str, Any], key: str) -> str:
 
 def _number(body: Mapping[str, Any], key: str) -> int:
     value = body.get(key)
-    return int(value) if isinstance(value, int | float) and math.isfinite(value) else 0
+    return int(value) if isinstance(value, (int, float)) and math.isfinite(value) else 0
 
 
 def _whole(text: str, digits: int = 10) -> int:
@@ -300,7 +314,9 @@ class Census:
 
     def add(self, body: bytes) -> None:
         """Count a ``$SRV`` reply from any framework."""
-        origin = read_reply_origin(body)
+        self._count(read_reply_origin(body))
+
+    def _count(self, origin: ReplyOrigin) -> None:
         if origin.agents:
             key = origin.realm, origin.node, origin.epoch
             node_replies = self.rolls.setdefault(key, NodeReplies(origin.realm, origin.node))
@@ -312,6 +328,26 @@ class Census:
     def complete(self) -> bool:
         """Whether every agent of every known node has replied."""
         return not self._incomplete
+
+
+class StatisticsCensus(Census):
+    """A census of ``$SRV.STATS`` replies that also stores their services, so that each reply is parsed only once."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._services: dict[str, Service] = {}
+
+    def add(self, body: bytes) -> None:
+        """Count a reply, and store the service that it describes."""
+        statistics = _object(body)
+        origin = _origin(statistics)
+        self._count(origin)
+        if origin.id:
+            self._services[origin.id] = _service({}, statistics)
+
+    def services(self) -> list[Service]:
+        """Return each service that replied once, sorted by realm, name and node."""
+        return _in_order(self._services.values())
 
 
 def gaps(censuses: Iterable[Census], realm: str | None) -> list[str]:

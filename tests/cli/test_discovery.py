@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from agentbus import Node
-from agentbus._inspection._discovery import Census, gaps
+from agentbus._inspection._discovery import Census, StatisticsCensus, gaps, read_services
 from agentbus.transports import open_transport
 from tests.cli.commands import agentbus
 from tests.cli.world import Echo
@@ -33,6 +33,25 @@ def test_a_census_knows_who_is_missing() -> None:
     census.add(answer("c", agents="3"))
     assert census.complete
     assert gaps([census], None) == []
+
+
+def test_statistics_census_counts_replies_and_reads_their_services() -> None:
+    replies = [
+        answer("b", agents="3"),
+        b"",
+        b"[]",
+        b"{}",
+        answer("a", agents="3"),
+        answer("b", agents="3", state="new"),
+    ]
+    census = StatisticsCensus()
+    for body in replies:
+        census.add(body)
+    assert [(service.name, service.state) for service in census.services()] == [("a", ""), ("b", "new")]
+    assert census.services() == read_services((), replies)
+    assert not census.complete
+    census.add(answer("c", agents="3"))
+    assert census.complete
 
 
 async def test_all_agents_of_a_large_node_are_shown(server: NatsServer, realm: str) -> None:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from google.protobuf.message import DecodeError, Message
 
 from ..._inspection._broker_observer import PARTS, BrokerObserver
-from ..._inspection._discovery import Census, Service, read_services
+from ..._inspection._discovery import Service, StatisticsCensus, read_services
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
 from ...errors import AgentBusError, StorageFailed
@@ -232,7 +232,7 @@ class NetworkFacts:
             expected.clear()
         elif self._loop.time() < self._judge_from:
             expected &= self.fleet.silent.keys()
-        census = Census()
+        census = StatisticsCensus()
         for node, epoch in expected:
             if not self.fleet.vanished(node, epoch):
                 census.expect(self.realm, node, epoch)
@@ -242,7 +242,7 @@ class NetworkFacts:
             return
         if not replies:
             await self.node.transport.flush()  # Raises if the broker is silent, and not the nodes.
-        services = [service for service in read_services((), replies) if service.realm == self.realm]
+        services = [service for service in census.services() if service.realm == self.realm]
         for service in services:
             unrecorded = not self._history_read or service.node not in self.history.running
             if (before := self.fleet.services.get(service.id)) is None:
