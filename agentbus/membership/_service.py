@@ -87,6 +87,8 @@ class Membership(Agent):
         self._sooner = asyncio.Event()
         self._failed: dict[str, int] = {}  # The epoch in which each node failed, until the node returns.
         self._look_at = 0.0
+        self._described: Sequence[Peer] | None = None
+        self._entries: tuple[AgentEntry, ...] = ()
 
     def peer_view(self, local: PeerView) -> PeerView:
         """Return a view of the agents of all live nodes.
@@ -251,15 +253,10 @@ class Membership(Agent):
         self._look_at = now + LOOK_S
         if self._view is None:
             return
-        entries: list[AgentEntry] = []
-        room = self.machine.config.agents_bytes
-        for peer in self._view.local.alive():
-            entry = AgentEntry(name=peer.id.name, answers=peer.answers, tags=peer.tags)
-            room -= entry.size
-            if room < 0:
-                break
-            entries.append(entry)
-        self.machine.handle(Describe(tuple(entries)), now)
+        alive = self._view.local.alive()
+        if alive is not self._described or not isinstance(alive, tuple):  # The same tuple means that nothing changed.
+            self._described, self._entries = alive, _entries_of(alive, self.machine.config.agents_bytes)
+        self.machine.handle(Describe(self._entries), now)
 
 
 class MembershipView:
@@ -335,6 +332,18 @@ class MembershipView:
             self._others = [peer for member in members if not member.dead for peer in _peers(member)]
             self._best = {peer.id.name: peer for peer in sorted(self._others, key=_place)}
         return self._others
+
+
+def _entries_of(peers: Sequence[Peer], room: int) -> tuple[AgentEntry, ...]:
+    """Return the entries of the first peers that fit into `room` bytes."""
+    entries: list[AgentEntry] = []
+    for peer in peers:
+        entry = AgentEntry(name=peer.id.name, answers=peer.answers, tags=peer.tags)
+        room -= entry.size
+        if room < 0:
+            break
+        entries.append(entry)
+    return tuple(entries)
 
 
 def _place(peer: Peer) -> tuple[str, int]:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import ClassVar
+from unittest.mock import Mock
 
 import pytest
 
 from agentbus import Agent, Context, Node, on
 from agentbus.faults import FAILED, Fault, PeerEvent, PeerEventKind
-from agentbus.membership import Membership, local
+from agentbus.membership import Membership, _service, local
 from agentbus.membership._codec import Gossip, Join, MembersReply, MembersRequest
 from agentbus.testing import Simulation
 
@@ -237,3 +239,20 @@ def test_a_failure_of_its_own_costs_no_member_its_place() -> None:
         assert {kind for _, _, kind, _ in Ear.heard} == {"joined"}
 
     Simulation(31).run(scenario)
+
+
+def test_membership_lists_its_agents_again_only_after_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    entries_of = Mock(wraps=_service._entries_of)
+    monkeypatch.setattr(_service, "_entries_of", entries_of)
+
+    async def scenario(sim: Simulation) -> None:
+        (node,) = await start(sim, 1)
+        await asyncio.sleep(1.0)
+        entries_of.reset_mock()
+        await asyncio.sleep(5.0)
+        assert entries_of.call_count == 0
+        await node.add(Idle(), name="late")
+        await asyncio.sleep(5.0)
+        assert entries_of.call_count == 1
+
+    Simulation(1).run(scenario)
