@@ -457,7 +457,10 @@ class AgentRunner(AgentHost):
 
     def events(self) -> int:
         """See `Counted.events`."""
-        return sum([worker.counters.events for worker in self.workers.values()])
+        total = 0
+        for worker in self.workers.values():  # Detection polls every agent, and a loop is faster than `sum`.
+            total += worker.counters.events
+        return total
 
     def statistics(self) -> AgentStatistics:
         """Returns a snapshot of the agent's counters."""
