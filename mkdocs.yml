@@ -42,74 +42,70 @@ nav:
   - Start:
       - Overview: index.md
       - Installation: install.md
+      - Concepts: concepts.md
       - Tutorial: tutorial.md
       - Known limitations: KNOWN_LIMITATIONS.md
-  - Concepts: concepts.md
-  - Guides:
-      - Messaging:
-          - guides/messages.md
-          - guides/requests.md
-          - guides/streaming.md
-          - guides/events.md
-          - guides/jobs.md
-      - Running agents:
-          - guides/lifecycle.md
-          - guides/workers.md
-          - guides/middleware.md
-          - guides/testing.md
-          - guides/causes.md
-          - guides/command-line.md
-      - Language models:
-          - guides/conversations.md
-          - guides/chat-history.md
-          - guides/hosted-agents.md
-          - guides/hosted-graphs.md
-          - guides/hosted-approvals.md
-          - guides/hosted-budgets.md
-          - guides/hosted-adapters.md
-          - guides/team.md
-          - guides/turns.md
-      - Integrations:
-          - guides/gateways.md
-          - guides/gateway-mcp.md
-          - guides/gateway-clients.md
-          - guides/gateway-oauth.md
-          - guides/gateway-retries.md
-          - guides/gateway-proxy.md
-          - guides/a2a.md
-          - guides/external-servers.md
-          - guides/fastapi.md
-          - guides/clients.md
-      - Data and learning:
-          - guides/storage.md
-          - guides/content.md
-          - guides/gossip.md
-          - guides/learning.md
-          - guides/private-data.md
-          - guides/private-files.md
-          - guides/genomes.md
-      - Markets:
-          - guides/economics.md
-          - guides/auctions.md
-          - guides/escrow.md
-          - guides/hire.md
-          - guides/smart-contracts.md
-      - Fault tolerance:
-          - guides/failures.md
-          - guides/singletons.md
-          - guides/healing.md
-          - guides/healing-rules.md
-          - guides/membership.md
-          - guides/detection.md
-          - guides/sharding.md
-      - Security:
-          - guides/identities.md
-          - guides/join-tokens.md
-          - guides/admission.md
-          - guides/approvals.md
-          - guides/encryption.md
-          - guides/audit-log.md
-          - guides/voting.md
+  - Agents:
+      - guides/messages.md
+      - guides/requests.md
+      - guides/streaming.md
+      - guides/events.md
+      - guides/jobs.md
+      - guides/lifecycle.md
+      - guides/storage.md
+      - guides/testing.md
+      - guides/causes.md
+      - guides/middleware.md
+      - guides/fastapi.md
+      - guides/clients.md
+      - guides/command-line.md
+  - Failures:
+      - guides/failures.md
+      - guides/singletons.md
+      - guides/healing.md
+      - guides/healing-rules.md
+      - guides/membership.md
+  - Language models:
+      - guides/conversations.md
+      - guides/chat-history.md
+      - guides/team.md
+      - guides/approvals.md
+      - guides/turns.md
+      - guides/gateways.md
+      - guides/gateway-clients.md
+      - guides/gateway-proxy.md
+      - guides/a2a.md
+      - guides/hosted-agents.md
+  - Security:
+      - guides/identities.md
+      - guides/admission.md
+      - guides/encryption.md
+      - guides/operating-a-realm.md
+      - guides/audit-log.md
+      - SECURITY.md
+  - Operations:
+      - deployment.md
+      - guides/services.md
+      - guides/own-nats.md
+      - guides/workers.md
+      - configuration.md
+      - guides/monitoring.md
+      - guides/alerts.md
+      - guides/dashboard.md
+      - guides/backup.md
+      - upgrading.md
+  - Add-ons:
+      - guides/learning.md
+      - guides/private-data.md
+      - guides/markets.md
+      - guides/voting.md
+      - guides/smart-contracts.md
+      - guides/content.md
+      - guides/sharding.md
+      - guides/gossip.md
+      - guides/sites.md
+      - guides/detection.md
+      - guides/load-tests.md
   - Examples:
       - examples/README.md
       - agentbus/demos/selfhealing/README.md
@@ -123,27 +119,14 @@ nav:
       - examples/deliveries/README.md
       - examples/traffic/README.md
       - examples/blocklist/README.md
-  - Operations:
-      - deployment.md
-      - guides/services.md
       - examples/deployment/README.md
-      - guides/own-nats.md
-      - guides/nats-permissions.md
-      - configuration.md
-      - guides/monitoring.md
-      - guides/alerts.md
-      - guides/dashboard.md
-      - guides/operating-a-realm.md
-      - guides/backup.md
-      - guides/sites.md
-      - upgrading.md
-      - SECURITY.md
-      - benchmarks.md
-      - CHANGELOG.md
   - Reference:
       - Overview: reference/README.md
       - API: reference/*
       - glossary.md
       - wire.md
-      - architecture.md
+      - CHANGELOG.md
+  - Contributing:
       - CONTRIBUTING.md
+      - architecture.md
+      - benchmarks.md

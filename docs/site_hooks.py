@@ -16,6 +16,18 @@ OUTSIDE_PAGES = ("*.md", "examples/**/README.md", "agentbus/demos/**/README.md")
 CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])", re.MULTILINE | re.DOTALL)
 SEARCH_BOOSTS = {"guides/": 2, "deployment": 2, "upgrading": 2, "reference/": 0.2}
 """Search ranks the pages that explain a term above the pages that only use it."""
+MERGED_GUIDES = {
+    "markets": ("economics", "auctions", "escrow", "hire"),
+    "private-data": ("private-files", "genomes"),
+    "gateways": ("gateway-mcp",),
+    "gateway-clients": ("gateway-oauth",),
+    "gateway-proxy": ("gateway-retries",),
+    "a2a": ("external-servers",),
+    "hosted-agents": ("hosted-graphs", "hosted-approvals", "hosted-budgets", "hosted-adapters"),
+    "identities": ("join-tokens",),
+    "own-nats": ("nats-permissions",),
+}
+"""The former guides whose addresses redirect to each guide."""
 
 
 def site_path(path):
@@ -72,3 +84,13 @@ def on_page_markdown(markdown, page, **_):
         if uri.startswith(prefix):
             page.meta["search"] = {"boost": boost}
     return CODE_OR_LINK.sub(rewrite, markdown)
+
+
+def on_post_build(config):
+    """Write a redirect at the address of each former guide."""
+    for guide, former in MERGED_GUIDES.items():
+        redirect = f'<meta http-equiv="refresh" content="0; url={guide}.html">'
+        link = f'<a href="{guide}.html">This page has moved.</a>'
+        for name in former:
+            page = Path(config.site_dir, "guides", f"{name}.html")
+            page.write_text(f"<!doctype html><title>Moved</title>{redirect}{link}\n", "utf-8")

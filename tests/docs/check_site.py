@@ -52,3 +52,11 @@ def test_no_page_loads_anything_from_another_host(site):
     loaded = {url for page in site.rglob("*.html") for url in tag.findall(page.read_text())}
     assert any(url.endswith(".js") for url in loaded)
     assert [url for url in loaded if "//" in url] == []
+
+
+def test_each_guide_of_the_last_release_still_has_an_address(site):
+    command = ["git", "ls-tree", "--name-only", "ea65d06c", "docs/guides/"]
+    for path in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split():
+        page = site / "guides" / Path(path).with_suffix(".html").name
+        moved = re.search(r'http-equiv="refresh" content="0; url=([^"]+)"', page.read_text())
+        assert moved is None or 'http-equiv="refresh"' not in (page.parent / moved[1]).read_text()
