@@ -78,6 +78,11 @@ class Policy:
 
     A rule in a subclass replaces the inherited rules for the same kinds of fault.
 
+    By default, the work of a failed node is moved, but the node is not restarted. The faults "slow", "overloaded",
+    "erring" and "silent" cause a restart only when the same kind of fault has occurred `HealingConfig.escalate_after`
+    times within `HealingConfig.window_s`. With ``healing=True``, "slow" and "overloaded" never cause a restart, because
+    an agent with long jobs looks slow, and a popular agent looks overloaded.
+
     Attributes:
         rules: maps each kind of fault to the name of the method that handles it.
     """

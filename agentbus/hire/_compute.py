@@ -104,6 +104,9 @@ async def compute(
     three times. `settled` is logged as an error, and `limit` ends the job. Any other refusal drops the provider. If the
     job then fails because of a `new price`, its `AllFailed` error is retryable.
 
+    If the payment method locks funds, a dead provider's share of `limit` stays locked until its tab expires. The job
+    can then end with `BudgetExceeded`, so leave room in `limit`.
+
     A trap is a result, and is paid. A run that times out, or fails through the provider's own fault, is not paid. Allow
     more fuel than the program needs, and avoid deep recursion. Versions of wasmtime reach these limits at different
     points, so an honest provider could otherwise be taken for a cheat.

@@ -45,6 +45,8 @@ class Witness(Agent):
     To get the witness's newest checkpoint, call `held`, send the agent a ``HeldRequest``, or read the file
     ``witness/.../checkpoint`` in its folder. Do not store the witness's secret key on the log's machine.
 
+    Give a witness a durable disk. A witness that has lost its files cosigns any history, so it counts as dishonest.
+
     Args:
         store: A `Folder` or `InBucket` for the witness's files. Nothing else may use this store.
         signer: The witness's key, which must not sign anything else.

@@ -23,6 +23,10 @@ _ANSWERS = (RequestFailed, Unauthorized, ModelRefused)
 class Counters:
     """The counters of one behavior since its agent was added. Restarts do not reset them.
 
+    The broker does not record which subscribers were waiting for the events that it has dropped. A subscriber of a rare
+    event type may therefore log a possible loss although nothing was lost, and an event that is dropped between two
+    attempts is not counted as `lost`.
+
     Attributes:
         received: Messages that entered the mailbox.
         handled: Messages whose handler returned.

@@ -138,6 +138,8 @@ class Voter(Agent):
     clerk has fewer records than the voter has read. After a fork, restore the complete log before you restart the
     voter.
 
+    Without a saved `enacted_root`, a voter cannot detect a fork that occurred before the voter started.
+
     Args:
         charter: The charter with which the log was started. The voter reads any later charters from the log. If you
             pass a later charter, the voter skips the decisions that were made under earlier charters.

@@ -110,6 +110,9 @@ class Hosted(Agent):
     without calling the model again, and an answer that a person has given in the meantime counts if the original caller
     has the same name. Without `durable`, a tool that was interrupted after its approval needs a new approval.
 
+    **Budgets.** A separate ``Runner.run`` of the OpenAI Agents SDK, such as one in a guardrail, is not charged. Host
+    such an inner agent too, so that its calls count.
+
     **Graphs.**
 
     * A graph streams the text of its model calls, except calls inside tools and calls with the tag ``nostream``.

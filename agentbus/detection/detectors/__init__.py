@@ -7,6 +7,8 @@ as bytes, which are called a *snapshot*.
     elsewhere.restore(detector.snapshot())
 
 `Detector` is the common interface, and `DETECTORS` lists the built-in detectors.
+
+Reference for the Numenta Anomaly Benchmark: A. Lavin, S. Ahmad, ICMLA 2015.
 """
 
 from __future__ import annotations

@@ -137,7 +137,10 @@ class EachValue:
 
 
 def default() -> Together:
-    """Create the default detector. It flags values outside the observed range, or far from the recent mean."""
+    """Create the default detector. It flags values outside the observed range, or far from the recent mean.
+
+    Only the combination suppresses repeated alarms. The individual detectors do not.
+    """
     return Together("default", (OutOfRange(), ZScore()))
 
 

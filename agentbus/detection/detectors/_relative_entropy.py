@@ -29,6 +29,9 @@ class RelativeEntropy(UnivariateDetector):
     """Scores how much the distribution of the last 52 values (`WINDOW`) differs from earlier windows of that size.
 
     The difference is measured as relative entropy.
+
+    The score is ``chi2.cdf(2 * W * D, df=4)``, where W is the window size, and D is the relative entropy between the
+    current window and the most similar stored window. A window that scores above 0.99 is stored for later comparisons.
     """
 
     NAME = "entropy"

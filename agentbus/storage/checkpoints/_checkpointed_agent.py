@@ -4,6 +4,10 @@ A state belongs to an agent name in a realm. An agent that starts under that nam
 newest checkpoint and saves it again at once. If two agents with one name run, only the one that started last can save,
 or the first to save if the name had no checkpoint. The next save of the other agent raises `Conflict`, and that agent
 stops working. `runtime._unsaved_events` ties the agent's durable events to its saves.
+
+After three crashes in a row, a singleton records each delivery attempt, so that an event that crashes the process
+becomes a dead letter after five more crashes. If you set `max_deliver`, the event becomes a dead letter after that many
+crashes.
 """
 
 from __future__ import annotations
@@ -175,6 +179,7 @@ class CheckpointedAgent(Agent):
 
         A singleton first waits for its running durable handlers. If the caller is such a handler, the checkpoint counts
         the handler's event as done, and the event is not retried even if the handler raises an exception afterwards.
+        Each save of a singleton can delay new durable handlers while it waits. A long handler postpones the checkpoint.
 
         Raises:
             Conflict: An agent with this name that started later has saved. This agent then stops working.

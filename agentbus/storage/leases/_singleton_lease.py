@@ -10,6 +10,9 @@ agent until a node acquires the lease again. Until then, a holder whose server i
 not noticed a lost connection, continues all of its work. A handler whose process was paused can also continue for a
 moment. If one of several workers with the same identity is killed, the takeover waits for that worker's replacement, or
 for 12 s.
+
+While a standby exists, a request with ``to=`` is sent again to the next holder, but only if no handler has started for
+the request. ``agentbus ps`` and the dashboard show the holder as ``running``, and the other nodes as ``standby``.
 """
 
 from __future__ import annotations

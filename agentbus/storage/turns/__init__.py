@@ -20,6 +20,8 @@ Callers that use `stream` or `stream_all` read the rest of the reply from the jo
 uses `request` also gets its reply, if the behavior has a `join` function. If a process was only paused and continues
 after the takeover, it can no longer write to the journal, and its handler is cancelled.
 
+If the caller gets the `StorageFailed` error "the turn was not accepted", the handler has not run and never will.
+
 The journal is in the bucket ``checkpoints``, under the agent's name. That bucket holds 256 MiB by default, and is
 shared with sessions and checkpoints. While it is full, new turns are refused with `StorageFull`, and running turns
 wait. A turn whose journal exceeds 16 MiB ends with `PayloadTooLarge`. Whenever a turn ends on a node, that node removes

@@ -10,6 +10,9 @@ because live messages still flow.
 
 The monitor is deliberately slow to notice that only a few streams fail. If two servers cannot reach each other, streams
 keep electing leaders, and a monitor that probed all of them would also move nodes away from the one good server.
+
+The monitor checks the eight newest streams in turn, so a move can take a minute if only some streams fail. Each outage
+is counted in `NodeStatistics.storage_outages`.
 """
 
 from __future__ import annotations

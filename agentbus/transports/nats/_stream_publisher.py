@@ -13,6 +13,10 @@ A leader checks an expectation without asking its followers. If the subject has 
 the conflict is certain. Otherwise the leader may be deposed and behind, so the conflict counts only after `_quorum` has
 confirmed it.
 
+Checkpoints, turns and ledgers also reuse an id across calls, so that a repeated write is stored only once. A server
+restart loses the ids of overwritten messages. In a stream with one replica, an unacknowledged compare-and-set whose id
+was lost raises `StorageFailed`, because its outcome is unknown.
+
 Reference: NATS ADR-50 (atomic batches) and ADR-43 (time to live). Tested with nats-server 2.15.1, alone and in a
 cluster of three.
 """
