@@ -108,6 +108,8 @@ async def _release(contract: TabsContract, name: bytes, state: ChannelState) -> 
     except ChainUnavailable:
         raise
     except ChainFailed:
+        if (later := await contract.state(name)).amount == later.collected:  # Another process was faster.
+            return True
         if await chain.balance() == before or await chain._block_time() >= state.expiry:  # It did not run too early.
             raise
         return False

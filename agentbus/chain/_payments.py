@@ -63,7 +63,8 @@ class ChainPayments:
     The seller receives at least `Tab.paid`, and exactly that amount if `hire` raises nothing. It settles a tab in these
     cases:
 
-    * The buyer leaves the block or is cancelled. The buyer waits up to 15 s for the acknowledgement.
+    * The buyer leaves the block or is cancelled. The buyer waits up to 15 s for the acknowledgement, or up to a
+      minute if a payment is unconfirmed.
     * The tab is idle for ten minutes, or is about to expire. The seller first asks for payment.
     * The seller stops. It waits up to 1.5 s for payments, and collects all paid tabs at once. It releases the rest only
       if the collection is confirmed within 2.5 s. It has 5 s in all, or the node's `drain_s` if that is longer, and

@@ -12,7 +12,7 @@ import pytest
 
 from agentbus import Agent, Message, Node, Refused, rpc
 from agentbus.chain import Chain, ChainPayments, _client, _payments, _settlement, _signed_totals, reclaim
-from agentbus.chain._payment_channels import TabsContract, _id
+from agentbus.chain._payment_channels import TabsContract, _id, _release
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, ConfigurationError, DeadlineExceeded
 from agentbus.hire import Outcome, Payment, Provider, _compute, _seller, _tab, compute, hire, listings, priced
@@ -516,6 +516,16 @@ async def test_reclaim_takes_back_only_expired_tabs(evm, market, tmp_path, capsy
     first, second = capsys.readouterr().out.splitlines()
     assert (first.startswith("took back 100 wei"), "locked until" in second) == (True, True)
     assert await market.buyer.balance(market.address) == 7
+
+
+async def test_reclaim_succeeds_if_another_process_was_faster(evm, market):
+    contract = TabsContract(market.buyer, market.address)
+    await contract.open("tab", market.seller.address, 100, 3600)
+    [name] = await contract.names(market.buyer.address)
+    evm.mine(later_s=3600)
+    seen = await contract.state(name)
+    assert [await _release(contract, name, seen) for _ in range(2)] == [True, True]
+    assert await market.buyer.balance(market.address) == 0
 
 
 async def test_reclaim_does_not_depend_on_the_latest_block_of_an_idle_chain(evm, market, monkeypatch):
