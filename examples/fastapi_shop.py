@@ -20,7 +20,7 @@ Otherwise the client would not run the lifespan, and the application would have 
 
 import os
 import sqlite3
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Annotated, Any
@@ -61,7 +61,7 @@ class Shop(Agent):
         self.database_url = database_url
 
     @lifespan
-    async def database(self, ctx: Context) -> AsyncIterator[None]:
+    async def database(self, ctx: Context) -> AsyncGenerator[None]:
         self.pool = create_async_engine(self.database_url, pool_size=10, pool_pre_ping=True)
         try:
             yield
@@ -77,7 +77,7 @@ class Shop(Agent):
         return Receipt(item=order.item, cents=cents * order.quantity)
 
     @rpc(Search, Offer)
-    async def search(self, search: Search, ctx: Context) -> AsyncIterator[Offer]:
+    async def search(self, search: Search, ctx: Context) -> AsyncGenerator[Offer]:
         query = text("SELECT item, cents FROM prices WHERE cents <= :limit ORDER BY cents")
         async with self.pool.connect() as connection:
             rows = await connection.execute(query, {"limit": search.max_cents})
@@ -90,7 +90,7 @@ routes = APIRouter()
 
 def create_app(database_url: str | None = None, bus_url: str | None = None) -> FastAPI:
     @asynccontextmanager
-    async def bus(app: FastAPI) -> AsyncIterator[None]:
+    async def bus(app: FastAPI) -> AsyncGenerator[None]:
         shop = Shop(database_url or os.environ["DATABASE_URL"])
         async with Node(bus_url, agents=[shop]) as app.state.node:  # Without a URL, the node reads AGENTBUS_URL.
             yield
@@ -125,13 +125,13 @@ async def place_order(body: OrderBody, node: Bus) -> dict[str, Any]:
 
 async def found_offers(
     max_cents: Annotated[int, Query(ge=0, le=10**9)], node: Bus
-) -> AsyncIterator[AsyncIterable[Offer]]:
+) -> AsyncGenerator[AsyncIterable[Offer]]:
     async with node.stream(Search(max_cents=max_cents), Offer, to="shop") as reply:
         yield reply
 
 
 @routes.get("/offers", response_class=EventSourceResponse)
-async def offers(reply: Annotated[AsyncIterable[Offer], Depends(found_offers)]) -> AsyncIterator[ServerSentEvent]:
+async def offers(reply: Annotated[AsyncIterable[Offer], Depends(found_offers)]) -> AsyncGenerator[ServerSentEvent]:
     try:
         async for offer in reply:
             yield ServerSentEvent(data=to_dict(offer))

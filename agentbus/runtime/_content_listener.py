@@ -124,9 +124,9 @@ class LazyPayloadStore:
         """See `PayloadStore.keep`."""
         return await self._open().keep(kind, payload, timeout_s, where)
 
-    async def fetch(self, told: LargeMessage, subject: str) -> bytes:
+    async def fetch(self, reference: LargeMessage, subject: str) -> bytes:
         """See `PayloadStore.fetch`."""
-        return await self._open().fetch(told, subject)
+        return await self._open().fetch(reference, subject)
 
     async def given(self, timeout_s: float) -> None:
         """See `PayloadStore.given`."""

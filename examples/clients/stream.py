@@ -9,7 +9,7 @@ from nats.aio.client import Client
 async def warm(nc: Client) -> None:
     """Print each temperature as it arrives. `nc` is a connected client."""
     inbox = nc.new_inbox()
-    answer = await nc.subscribe(inbox)
+    answer = await nc.subscribe(inbox)  # pyright: ignore[reportUnknownMemberType]
     request = json.dumps({"room": "kitchen"}).encode()
     await nc.publish("default.to.stove.climate-Target", request, inbox, headers={"Content-Type": "application/json"})
     try:

@@ -53,6 +53,7 @@ class OwnApprovalDesk:
         Args:
             record: Stores the decision before it takes effect. It receives ``outcome``, ``by`` and ``reason``.
         """
+        assert question.wait_s is not None
         call = call_for(question, ctx, ctx.now() + question.wait_s)
         for effect in self._pending.handle(Asked(call), ctx.now()):
             raise (error_of(effect) if isinstance(effect, Decided) else None) or Busy("too many approvals are waiting")
