@@ -308,7 +308,7 @@ class Chain:
                     return receipt
                 await self._advance_abandoned(transaction.fields["nonce"])
                 if transaction.received:
-                    why = "the fee may be too low, or the chain makes no blocks"
+                    why = "the fee may be too low, or the chain produces no blocks"
             except ChainFailed as error:
                 why, transaction.refusal = str(error), None
             if transaction.refusal is not None and first:  # After an earlier attempt, other nodes may have it.

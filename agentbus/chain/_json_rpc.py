@@ -122,7 +122,7 @@ class _HttpProvider(AsyncJSONBaseProvider):
 
 def _unavailable(name: str, why: str) -> ChainUnavailable:
     return ChainUnavailable(
-        f"the chain at {name} is unavailable ({why}). Check the URL, and that the chain's node runs"
+        f"the chain at {name} is unavailable ({why}). Check the URL, and that the chain's node is running"
     )
 
 

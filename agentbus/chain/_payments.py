@@ -216,7 +216,7 @@ class ChainPayments:
         try:
             yield
         except (ChainFailed, OSError) as error:
-            ctx.log.error("could not take a tab or a payment", buyer=tab.buyer, error=said(error))
+            ctx.log.error("could not accept a tab or a payment", buyer=tab.buyer, error=said(error))
             what = "use the chain" if isinstance(error, ChainFailed) else "store the tab"
             raise Busy(f"{tab.seller!r} cannot {what} at the moment. Try again later") from None
 

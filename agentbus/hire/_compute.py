@@ -255,12 +255,12 @@ async def _providers(
     if len(found) < 2:
         running = f"only {next(iter(found))!r} is" if found else "none is"
         remedy = "Start more agentbus.hire.Provider agents" + ("" if names is None else ", and name them in providers=")
-        raise TooFewReplies(f"checking a result takes two providers, but {running} running. {remedy}")
+        raise TooFewReplies(f"checking a result needs two providers, but {running} running. {remedy}")
     found = {name: each for name, each in found.items() if features <= set(each.features)}
     if len(found) < 2:
         raise TooFewReplies(
-            f"checking a result takes two providers with {' and '.join(sorted(features))}, but {len(found)} of the "
-            "running providers list that. Upgrade the providers, and let an overridden `execute` accept **features"
+            f"checking a result needs two providers with {' and '.join(sorted(features))}, but {len(found)} of the "
+            "running providers support this. Upgrade the providers, and let an overridden `execute` accept **features"
         )
     if (least := size * min(map(price_of, found.values()))) > limit:
         raise BudgetExceeded(
@@ -422,7 +422,7 @@ class _JobRunner:
         if self._job.cheats:
             reasons.append(f"{', '.join(self._job.cheats)} cheated")
         failure = AllFailed(
-            f"{problem} chunk {index} ({'; '.join(reasons)}). Correct the cause, or start more providers",
+            f"{problem} chunk {index} ({'; '.join(reasons)}). Fix the cause, or start more providers",
             failures=errors,
         )
         repriced = any(isinstance(error, Refused) and error.reason == "new price" for error in errors.values())

@@ -133,7 +133,7 @@ class _ChargedCall:
         tab = self._tab
         tariff, debtor, now = tab.tariff, tab.debtor, self._seller.now()
         if self._number not in tab.charges:
-            raise refused("left", "the buyer has left this call")
+            raise refused("left", "the buyer has abandoned this call")
         if tab.closed or now >= (tab.expires_s or 0.0):
             raise refused("expired", "the tab has expired during this call. Send the request again")
         # Methods of a declared message are faster to reach through its class.
@@ -242,7 +242,7 @@ async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> Hir
 async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
     seller = _seller(agent)
     tariff = next((tariff for spec, tariff in _priced(agent) if spec.name == asked.behavior), None)
-    again = "Get a new listing with `listings`, and hire that"
+    again = "Get a new listing with `listings`, and pass it to `hire`"
     if not ctx.sender:
         raise refused("no tab", "only agents and nodes can open a tab. Use agentbus.hire.hire")
     if tariff is None:

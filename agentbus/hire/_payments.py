@@ -154,7 +154,7 @@ class EscrowPayments:
         name = self.account or tab.buyer
         account = await EscrowClient(speaker, self.ledger).account(name)
         if account is None:
-            text = f"the buyer has no account {name!r} on ledger {self.ledger!r}. Open it with EscrowClient, and pay in"
+            text = f"the buyer has no account {name!r} on ledger {self.ledger!r}. Open and fund it with EscrowClient"
             raise EscrowRefused(text, reason=Reason.NO_SUCH_ACCOUNT)
         if account.owner != tab.buyer:
             text = f"account {name!r} belongs to {account.owner!r}, not to the buyer {tab.buyer!r}. Use another account"
@@ -162,7 +162,7 @@ class EscrowPayments:
         if name == tab.payee.account:
             raise EscrowRefused(f"account {name!r} would pay itself. Use another account", reason=Reason.TO_ONESELF)
         if account.balance <= 0 and not account.issuer:
-            raise EscrowRefused(f"account {name!r} is empty. Pay in first", reason=Reason.OVERDRAFT)
+            raise EscrowRefused(f"account {name!r} is empty. Deposit money first", reason=Reason.OVERDRAFT)
         return name
 
     async def accept(self, ctx: Context, tab: TabTerms) -> float:

@@ -45,7 +45,7 @@ class Provider(Agent):
         ConfigurationError: An argument is invalid, or the extra ``wasm`` is not installed.
     """
 
-    __agentbus_singleton__ = "buyers keep a tab with one process"
+    __agentbus_singleton__ = "each buyer's tab belongs to one process"
     description: ClassVar[str] = "Runs WebAssembly for a price."
     named_after_node: ClassVar[bool] = True
 

@@ -176,13 +176,13 @@ class Seller:
             raise UnknownTab(f"this process of {self._ctx.me!r} has no such tab of {buyer!r}. Open a new tab")
         if tab.tariff is not tariff and tab.tariff != tariff:
             raise refused(
-                "terms", f"this behavior costs {tariff}, but the tab is for {tab.tariff}. Hire its own listing"
+                "terms", f"this behavior costs {tariff}, but the tab is for {tab.tariff}. Use this behavior's listing"
             )
         least = max(tariff.call + tariff.part, min(tab.debtor.overdue, tariff.credit))
         if tab.debtor.debt + least > tariff.credit:
             await self.wait_for_credit(tab, least)
         if call < tab.update.calls and call not in tab.update.open:
-            raise refused("left", "the buyer has already left this call")
+            raise refused("left", "the buyer has already abandoned this call")
         if len(tab.charges) >= MAX_CALLS:
             del tab.charges[next(iter(tab.charges))]
         tab.charges.setdefault(call, 0)

@@ -445,7 +445,7 @@ class TabAnswer(Generic[R]):
                 tab, attempts = self._on, attempts + 1
                 await self._leave(report=False)
                 if tab is None or self._cost or attempts == ATTEMPTS:
-                    text = f"{self._tab.listing.agent!r} does not accept its own tabs. Check its log"
+                    text = f"{self._tab.listing.agent!r} rejects the tabs that it has opened. Check its log"
                     raise refused("no tab", text) from None
                 self._tab._unknown(tab)
             except AgentBusError:

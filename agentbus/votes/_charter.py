@@ -245,7 +245,7 @@ def _type(kind: object) -> str:
         return type_name_of(kind)
     if kind != CHARTER_TYPE and re.fullmatch(r"(agentbus\.(.*\.)?)?Charter", kind):
         raise ConfigurationError(
-            f"needed_for names {kind!r}, but a new charter has the type {CHARTER_TYPE!r}. Use that."
+            f"needed_for names {kind!r}, but a new charter has the type {CHARTER_TYPE!r}. Use that name."
         )
     if not re.fullmatch(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*", kind, re.ASCII):
         raise ConfigurationError(f"needed_for names {shown(kind)}. Use a full type name, such as 'city.Rollback'.")

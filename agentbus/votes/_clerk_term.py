@@ -100,7 +100,7 @@ class ClerkTerm:
             try:
                 return await self._log.verify()
             except LedgerInvalid as error:
-                self._trouble = f"the clerk waits at record {self._log.sequence.size}: {error}"
+                self._trouble = f"the clerk is waiting at record {self._log.sequence.size}: {error}"
                 self._ctx.log.error("a record cannot be verified", number=self._log.sequence.size, error=str(error))
                 await asyncio.sleep(MISSING_S)
 
@@ -109,7 +109,7 @@ class ClerkTerm:
         attempts, quorum = 0, self._log.sequence.charter.quorum
         while not await self._log.confirm_complete(self._ctx):
             self._lacks_witnesses = True
-            self._trouble = f"the clerk waits until {quorum} witnesses have answered"
+            self._trouble = f"the clerk is waiting until {quorum} witnesses have answered"
             await asyncio.sleep(backoff_s(attempts, 0.05, WAIT_S))
             if (attempts := attempts + 1) == REPORT_ATTEMPTS:
                 self._ctx.log.error("the clerk decides nothing until its witnesses answer", needed=quorum)

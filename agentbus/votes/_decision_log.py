@@ -122,7 +122,7 @@ class DecisionLog:
                     self.notify()
                     await announce(self.sequence.charter, ctx)
                 else:
-                    ctx.log.error("a decision waits for its witnesses", missing=list(self._cosignatures.missing))
+                    ctx.log.error("a decision is waiting for its witnesses", missing=list(self._cosignatures.missing))
                     await asyncio.sleep(CONFIG.cosign_s)
         finally:
             await self._cosignatures.close()

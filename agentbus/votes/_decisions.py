@@ -134,7 +134,7 @@ def verified_proof(content: bytes, charter: Charter) -> tuple[DecisionProof, Acc
     except DecodeError:
         raise Unauthorized("this is not a decision. Pass the unchanged result of bytes(decision).") from None
     except LedgerInvalid as error:
-        raise Unauthorized(f"the decision is not proved: {error}") from None
+        raise Unauthorized(f"the decision cannot be verified: {error}") from None
 
 
 def witnessed_checkpoint(content: bytes, charter: Charter) -> Checkpoint:

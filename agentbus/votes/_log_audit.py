@@ -39,7 +39,7 @@ def verified_in_log(content: bytes, charter: Charter, folder: Path) -> tuple[Dec
     try:
         reader = Reader(folder, open_checkpoint(content_of(folder / CHECKPOINT), charter.log)[1].size)
     except OSError as error:
-        raise LedgerInvalid(f"there is no log in {folder}: {error.strerror}. Give the clerk's folder.") from None
+        raise LedgerInvalid(f"there is no log in {folder}: {error.strerror}. Pass the clerk's folder.") from None
     if reader.size < checkpoint.size:
         raise LedgerInvalid(f"the log in {folder} is older than the decision. Copy the log again.")
     sequence = DecisionSequence(charter)

@@ -208,7 +208,7 @@ def _cause(reply: ClerkReply, charter: Charter) -> str:
     if reply.state == ACCEPTED:
         return f"It has enough votes, but needs the cosignatures of {charter.quorum} witnesses. Check the witnesses."
     report = "it is open" if reply.state == OPEN else reply.reason or "it has not arrived"
-    return f"The last report was that {report}. Check that the clerk and the witnesses of {charter.name!r} run."
+    return f"The last report was that {report}. Check that the clerk and the witnesses of {charter.name!r} are running."
 
 
 def _unknown(ballot: Ballot, cause: str) -> DeadlineExceeded:
