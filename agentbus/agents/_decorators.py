@@ -420,6 +420,9 @@ def lifespan(function: S) -> S:
     can instead call `await server.serve_forever()` in a method without `yield`, but open responses are then cut off
     when the node stops.
 
+    All lifespans with a `yield` run in the same task as `@on_start` and `@on_stop`. A method without `yield` has no
+    time limit.
+
     Raises:
         DefinitionError: the method is invalid.
     """

@@ -199,7 +199,12 @@ class Context(Speaker):
 
     @property
     def cause(self) -> str:
-        """The id of the message whose handler sent this message. It is empty for the first message of a chain."""
+        """The id of the message whose handler sent this message. It is empty for the first message of a chain.
+
+        `agentbus why` shows the whole chain. If the caller of a request stopped waiting, `agentbus why --json` gives
+        the reply the type `agentbus.wire.v1.Left`. If the node that sent a message has stopped, the tree shows that
+        message without its time and its type.
+        """
         return self._inbound.frame.cause(self._index).message if self._inbound else ""
 
     @property
@@ -228,6 +233,9 @@ class Context(Speaker):
 
         Do not trust this value, because it is not verified when the message arrives. The right to use a budget from
         `agentbus.conversations.declare` is checked later, when a model call is charged to that budget.
+
+        Nodes of earlier versions do not forward a budget's signature, and treat the sender of the chain's first message
+        as the budget's owner.
         """
         payment = self._inbound.frame.cause(self._index).budget if self._inbound else None
         return "" if payment is None else payment.owner or self.origin

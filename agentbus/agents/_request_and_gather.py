@@ -92,6 +92,12 @@ class RequestMixin(Sender):
         If `to` is misspelt and the node knows a similar name, the `NoResponders` error suggests that name. Pyright
         infers the type of the reply. mypy needs `types-protobuf` for this.
 
+        If the handler raises one of these errors, the caller gets an error of the same type: `AllFailed`,
+        `BudgetExceeded`, `Busy`, `Conflict`, `DeadlineExceeded`, `HandlerFailed`, `HopLimitExceeded`, `InvalidBid`,
+        `NoBids`, `NoResponders`, `NotConnected`, `NotYetTrusted`, `PayloadTooLarge`, `Refused`, `SchemaMismatch`,
+        `StorageFailed`, `StorageFull` and `Unauthorized`. Other exceptions arrive as `HandlerFailed`. All errors keep
+        their `retryable` value, which your own error classes can set as a class attribute.
+
         Args:
             what: the request message, or an `@rpc` method of the agent's class.
             reply: the type of the reply. If `what` is a method, pass the request message here instead.

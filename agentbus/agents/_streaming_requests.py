@@ -1,4 +1,10 @@
-"""`stream` and `stream_all`, which request a streaming reply from one agent or from several."""
+"""`stream` and `stream_all`, which request a streaming reply from one agent or from several.
+
+The first release of version 0.1.0 has no streaming replies. A caller of that release gets one joined message or a
+`SchemaMismatch`, as with `request`. An agent of that release sends no heartbeats, and must reply within five seconds,
+or within `timeout_s` if that is set. A reader that runs version 0.1.0 reports its progress only after a batch of 32 or
+more chunks. If one batch takes longer than `unread_s`, the stream counts as unread and ends.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +79,8 @@ class StreamMixin(DelegationMixin):
 
         With `award`, the argument `deadline_s` limits the wait for the first chunk. Its default is `timeout_s`, or else
         5 s.
+
+        The result is an `Answer`. For annotations, import `Answer` and `Answers` from `agentbus`.
 
         Args:
             what: as for `request`.

@@ -204,6 +204,9 @@ def to_dict(message: Message) -> dict[str, Any]:
     messages and times are None if they are not set. As in protobuf's JSON mapping, a time becomes an RFC 3339 string,
     bytes become a base64 string, and an enum value becomes the name of its member.
 
+    The message class may be declared in Python or generated from a `.proto` file. The keys are the names as you
+    declared them, such as `meter_id`, and not the camel-case names of the JSON mapping. Times are in UTC.
+
     Raises:
         DefinitionError: the argument is not a message.
         SchemaMismatch: a field has a value without a JSON form, such as a time after the year 9999.

@@ -97,6 +97,11 @@ else:
           as the new type.
         * Between `list[int]` and `list[float]`, and from `str` to a list of numbers, the change cannot be detected, and
           the values may be wrong.
+
+        A `Time` field reads as a protobuf `Timestamp`. In the constructor, in an assignment and in `from_dict`, the
+        field takes a `Timestamp`, a `datetime` or a string. A `datetime` without a time zone is treated as UTC. A
+        string must have a time zone, also in JSON, and may have a space in place of `T`, as in `2026-01-31
+        13:00:00+01:00`.
         """
 
 

@@ -1,4 +1,8 @@
-"""Answers `DescribeTypes` requests with the file descriptors of message types."""
+"""Answers `DescribeTypes` requests with the file descriptors of message types.
+
+A client in another language can send an agent a request of type `agentbus.wire.v1.DescribeTypes` to get the message
+types at run time.
+"""
 
 from __future__ import annotations
 

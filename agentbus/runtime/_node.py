@@ -450,6 +450,9 @@ class Node(Speaker):
         """The realm's dead letters, which are durable events that could not be handled.
 
         The object has the methods `ls`, `show`, `retry` and `drop`.
+
+        A dead letter from the first release of version 0.1.0 does not record its consumer, so its column `DURABLE` in
+        `agentbus dead ls` is empty.
         """
         return DeadLetters(self._port(), self.streams)
 

@@ -93,7 +93,8 @@ class Bucket:
             realm: The name of the realm, usually `Context.realm`.
             history: The number of revisions to keep of each key, 1 to 64.
             replicas: The number of copies in a cluster, 1 to 5. By default, a new bucket gets three, or as many as the
-                servers can hold.
+                servers can hold. The default does not change an existing bucket, but an explicit number adds replicas
+                to it. `StreamLimits`, `ShardJob`, `EscrowConfig` and `InBucket` have the same argument.
             max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
             timeout_s: The timeout of each operation. The default covers two leader elections. For a bucket behind a
                 site's uplink, the default is 5 s.
@@ -149,8 +150,9 @@ class Bucket:
             key: The key to read.
             confirmed: Whether a majority of the bucket's servers must confirm the result. In a cluster, a plain read
                 can be up to 20 s old, because a leader that is cut off still answers. Use a confirmed read if you act
-                on the result without a compare-and-set. It writes nothing, and needs no further permissions. It takes
-                a few round trips, or up to a second on an idle cluster with identities.
+                on the result without a compare-and-set. It writes nothing, and needs no further permissions. A
+                confirmed read works on a full bucket. It takes a few round trips, or up to a second on an idle cluster
+                with identities.
 
         Raises:
             StorageFailed: The bucket did not respond in time, or no majority confirmed the result.
