@@ -57,6 +57,11 @@ class Ledger(Agent):
     same message in different ways. Give ``str(Key.of(signer))`` to auditors and witnesses over a channel that they
     trust.
 
+    The node passes sent messages, including replies, to the ledger in the same frames in which it sends them. A ledger
+    scans the log's folder when it starts, which takes longer for a large log. The default rules store the demands,
+    offers, acceptances, usage reports, approvals, disputes and rulings of escrow agreements in full, as ``sent`` and
+    ``received`` records. If `cosigned` times out, its error names the missing witnesses.
+
     Args:
         store: The storage for the log's files, a `Folder` or `InBucket`.
         signer: The key that signs the log. The key's name becomes the log's name (its *origin*), such as

@@ -6,6 +6,10 @@ domain. A server of `agentbus site` also has a name that ends in ``@hub``, which
 Nodes see each other's sites in `Peer.site`, `PeerEvent.site` and ``agentbus members``. `Bucket.open` without ``site=``
 opens the bucket at the hub. If the node's site has a bucket with the same name, the call raises `ConfigurationError`,
 and needs ``site=node.site`` or ``site="hub"``.
+
+``node.site`` is the JetStream domain of the node's server. The hub stores sharded jobs, escrow ledgers, audit logs in a
+bucket, the locks of ``key_scope="realm"``, and the leases of learning coordinators and vote clerks. Each site stores
+its own sessions, checkpoints, durable turns, pending approvals, budgets and gateway tasks.
 """
 
 from __future__ import annotations

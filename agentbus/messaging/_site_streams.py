@@ -15,6 +15,10 @@ it. Each place records its own monitoring history, and the hub's history include
 A server that becomes a hub keeps its log and the positions of its handlers, and sites receive only later events. A site
 that is added later receives all events that are still in the hub's outbox. If a log is lost, a node creates it again,
 and the events that are still in the outboxes are handled again.
+
+A durable turn therefore runs at the place that received its request, and a retried dead letter is delivered only at the
+place where it failed. Each place tracks separately which events have been handled. nats-server pauses between its
+attempts to copy, which is why copying may start two minutes after the uplink has come up.
 """
 
 from __future__ import annotations

@@ -152,6 +152,10 @@ class Guard:
       then drops as a duplicate. ``publish(durable=True)`` raises `StorageFailed` in this case, so publish the event
       again.
 
+    For a live message, ``ctx.delivery.number`` is the frame's number for its sender and subject. ``skipped`` is the
+    number of frames that are missing directly before it, and ``late`` is true if it arrived out of order. `renew`
+    replaces the enrolment and the key while the node runs.
+
     Args:
         pair: The node's key pair.
         enrolment: The node's signed enrolment (`signed_enrolment`), which lists the names that the node may use.

@@ -1,4 +1,7 @@
-"""Run one machine of a realm from its file: nats-server and an enroller. Changes to the file apply to both."""
+"""Run one machine of a realm from its file: nats-server and an enroller. Changes to the file apply to both.
+
+A server whose disk is full stops storing data, until you free some space and restart ``agentbus server``.
+"""
 
 from __future__ import annotations
 

@@ -79,6 +79,9 @@ class Identity:
     days. ``a certificate expires soon`` is logged daily, with the date and the remedy, during the last 30 days of the
     server's certificate, the realm's authority, or a long-lived identity that the node does not renew.
 
+    If the node's role does not permit a request, the call raises `Unauthorized` immediately. ``agentbus call`` with an
+    identity also signs its request, and accepts only a reply that the called agent has signed.
+
     Args:
         credentials: The initial credentials.
         path: The file in which to store renewed credentials. With None, they are not stored. If the file cannot

@@ -3,6 +3,10 @@
 The node keeps its key for as long as its identity file exists, so a revoked node stays revoked. It enrolls again at
 each start, because its agents may have changed, or the register may have been restored. If that fails, the node uses
 the stored identity, so that neither a replaced token nor an outage of the enrollers stops an enrolled node.
+
+A node that has lost its disk, and with it its key, joins with the same command as before. It adds a suffix to its name
+while that name still belongs to the lost key. A revoked node does not join again, but whoever controls it can delete
+its identity and choose another name. The token is removed from the environment so that subprocesses do not inherit it.
 """
 
 from __future__ import annotations

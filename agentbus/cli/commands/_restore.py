@@ -14,6 +14,8 @@ realm push'. One-time tokens that the backup records as used stay used.
 A restored hub copies its sites' events again from the end of the backup, so a singleton can count an event twice if it
 arrived during the backup. The outbox of a hub or a site is restored empty, so a disconnected place misses the events
 that it had not yet copied.
+
+Revocations come from the realm's folder, and not from the backup. A backup of another realm is refused.
 """
 
 from __future__ import annotations

@@ -24,6 +24,11 @@ enrolls the node for its agents, and stores the node's identity under $AGENTBUS_
 
 The exit status is 0 after SIGTERM or Ctrl-C, and 1 if the last remaining agent fails and is not restarted. With --json,
 the command prints one object with the keys node, realm and agents when all agents have started.
+
+--workers, --heal and --reload need Linux or macOS. 'agentbus ps', 'agentbus members' and the dashboard show each worker
+as a node. All workers drain at the same time, and the command exits when the last worker has stopped. A worker is also
+restarted if supervision has given up on its agents, but a worker that hangs is restarted only with --heal. A running
+@every method gets the --drain time too. Only the value True of an agent's 'singleton' has an effect.
 """
 
 from __future__ import annotations

@@ -60,6 +60,10 @@ class Approvals(Agent):
     * To save calls, this agent needs a realm with storage, and permission to write keys that start with its name in the
       bucket ``checkpoints``. If it cannot save a call, it logs a warning, and a restart loses the call.
 
+    If your own code calls a tool's method directly, as in ``self.order(...)``, the call needs no approval, except
+    during the turn of a hosted agent. The `when` function of a tool receives an object that has the tool's arguments as
+    attributes. For a job, the agent bids as usual, and waits for the approval only after it has won.
+
     Args:
         approvers: The public keys, in the NKEY format of NATS (``U...``), of the people who may approve anything on
             this node.

@@ -109,6 +109,9 @@ class Enroller(Agent):
     a node by name, temporarily replace the original ``register.json`` with the enroller's file. Keep the original,
     which lists your enrolments by hand.
 
+    Revoking a node by name reads the register from the servers, and so covers all keys of that node. If proof of work
+    is the only condition for newcomers, an attacker can take all 4,096 seats of the voter set.
+
     Args:
         folder: The realm's ``enroller/`` folder. It is read for each request, so a revocation takes effect at once.
         admission: Policies (`security.admission`) that must all admit a newcomer. The default comes from
