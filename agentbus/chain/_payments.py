@@ -80,6 +80,12 @@ class ChainPayments:
     one run. A provider that has spent its share gets a new tab. When the whole limit is allocated, the job closes the
     unspent tabs and uses the released coins. The share of a dead provider stays locked.
 
+    The seller checks the terms and records a tab before the buyer locks coins. Before it does any work, it reads the
+    tab from the chain, and checks the recipient, the amount and the expiry. Every five seconds, the seller checks all
+    tabs in its `folder`, so a crash or an unavailable chain only delays a settlement. If the seller loses the folder,
+    it loses the totals that it has not collected, although `Tab.paid` includes them, and its buyers must `reclaim`
+    their coins. In a container, put the folder on a persistent volume.
+
     Args:
         chain: A client with the buyer's or the seller's key.
         address: The contract's address. The buyer and the seller must use the same address.

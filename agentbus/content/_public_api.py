@@ -352,6 +352,9 @@ class Content:
         the index lists, but frees no space. Content that a repair recovers is pinned, has no name and no provenance,
         and may include content that you had removed. Its readers are unknown, so save it and add it again to share it.
 
+        A restored backup has the access rights from the time of the backup. A repair is also needed after an incomplete
+        restore.
+
         Args:
             repair: Whether to fetch intact copies of damaged blocks from other nodes, and to recover content that is in
                 the store's data files but is missing from its index. If false, nothing is changed.

@@ -1,4 +1,8 @@
-"""The size limit of the user's content store."""
+"""The size limit of the user's content store.
+
+``AGENTBUS_CONTENT_LIMIT`` sets the limit, as in ``20GiB``, and the default is half of the disk. ``AGENTBUS_CONTENT``
+sets the store's folder, and the default is ``content`` in ``AGENTBUS_HOME``.
+"""
 
 from __future__ import annotations
 

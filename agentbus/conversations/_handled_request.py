@@ -38,6 +38,8 @@ def user_of(ctx: Context) -> Ask.User:
     A gateway sets the user of an `Ask` or a tool call after it has verified an OAuth token. The user is passed on to
     the tools of other agents. Both fields are empty if there is no user. Any program on the bus can claim a user, so
     check `ctx.sender` too if you do not trust all of these programs.
+
+    The function also works in a tool that a client calls over MCP. A client with an API key has no user.
     """
     request = handled(ctx, Ask) or handled(ctx, CallTool) or Ask()
     return Ask.User(issuer=request.user.issuer, subject=request.user.subject)

@@ -1,4 +1,9 @@
-"""The protobuf messages for a question and for the chunks of its answer."""
+"""The protobuf messages for a question and for the chunks of its answer.
+
+`Ask.history` holds the messages before the question, and is `temporary` for a single completion, which is a request
+that does not name its chat. `Ask.system_messages` holds the system messages of the chat program, and `Ask.user` holds
+the `issuer` and `subject` of a verified OAuth token.
+"""
 
 from __future__ import annotations
 

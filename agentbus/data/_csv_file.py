@@ -2,6 +2,8 @@
 
 Nobody but the owner can see the file, so nobody else can notice a misreading. Every guess therefore causes a warning
 that names the setting which replaces the guess. Errors may quote cells. Warnings never do, because they are logged.
+
+If the file is invalid, the owner does not start, and the error names the line and the cause.
 """
 
 from __future__ import annotations

@@ -29,6 +29,9 @@ async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DE
     quote the output. If the asker or the owner stops or loses its connection, the program must be sent and approved
     again.
 
+    Ocean Protocol calls this approach compute-to-data. `agentbus approve ls` shows the first approval as
+    ``data-program``, with the program's address, and the second as ``data-output``, with only a random id.
+
     Args:
         node: The node or context that asks.
         program: The program's address in the content store, as returned by ``node.content.put``.

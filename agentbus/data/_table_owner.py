@@ -66,6 +66,10 @@ class TableOwner(BudgetOwner):
     `Busy` until the storage is back. If another owner has taken the name by then, the first owner fails, as do its
     restarts, and it stops. The lease is in the bucket `checkpoints`, at the hub if the realm has sites.
 
+    A second owner never becomes a standby, because two owners of one name could each spend the whole budget. The budget
+    is not stored on the broker, because whoever controls the broker could change it. Repeats and refusals are only
+    counted, and `agentbus data log` shows these counts after the records.
+
     Args:
         table: The path of a CSV file with one row for each person, or as many as `Terms.rows_per_person` allows.
         terms: The owner's rules, which define the permitted questions, who may ask them, and the privacy budget.

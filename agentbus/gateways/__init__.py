@@ -4,6 +4,12 @@
 * `McpTools` and `A2aAgent` are agents that stand for an external MCP server and an external A2A agent.
 
 This package needs the ``gateways`` extra: ``pip install 'agentbus-network[gateways]'``.
+
+In a checkout of the repository, ``make gateways`` tests the gateway with nginx, an OIDC provider, schemathesis, and the
+ten scenarios of MCP's conformance suite for servers whose tools return text.
+
+A gateway for another protocol needs only public methods of its `Context`. `Node` has the same methods, except for
+`speaking_as`.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 A request is *not started*, *partly done* or *done*. Clients repeat failed requests by themselves, and a handler that
 has started may already have placed an order. An error's own `retryable` only says that another attempt could succeed.
 So only a request whose handler provably never ran invites a retry.
+
+In A2A, a request that is done is a ``COMPLETED`` task. A request that was not started is an error or a ``FAILED`` task,
+and a request that is partly done is a ``FAILED`` or ``REJECTED`` task. MCP reports both failures as a result with
+``isError``. Over HTTP, the status is the error's `code`, such as 403 for `Refused`, and 503 for an agent that is not
+running.
 """
 
 from __future__ import annotations

@@ -14,6 +14,10 @@ while it runs, and measure its session afterwards. One more entry for each sessi
 * A single chat completion stores nothing, unless it has an idempotency key, or its agent is durable or runs an earlier
   release.
 * Answers are counted afterwards, so running requests can exceed the quota by the size of their answers.
+
+All processes of a gateway share the quota, and see each other's charges within a few seconds. Tasks, idempotency keys
+and tool names are in the bucket ``agentbus-gateway``, sessions are in ``checkpoints``, and durable requests are in the
+realm's log.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ Until then, the gateway uses the bucket of the sessions, as the release before t
 still be in that *former* bucket, and readers look there too.
 
 A gateway at a site also uses the former bucket. In both cases, the gateway logs a warning.
+
+If an older release has created the realm, run ``agentbus realm push``, wait a minute, and restart the gateways.
 """
 
 from __future__ import annotations

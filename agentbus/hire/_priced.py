@@ -53,6 +53,10 @@ def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000)
     seller charges only for the parts that the buyer reports as received, so a liar gets up to `credit` for free in each
     call. Limit that loss with ``@rpc(..., rate=...)``.
 
+    The error for a request without a tab states the price. A call fails at once if one part costs more than `credit`. A
+    buyer that was killed can open a new tab at once under the same name, but its old debt still counts. To use another
+    account or ledger, set ``payments = EscrowPayments(account="takings", ledger="escrow")`` on the agent.
+
     Args:
         call: The price of each call, in ticks. It is charged together with the first part of the reply.
         part: The price of each part (chunk) of the reply, in ticks. A reply that is not streamed is one part.

@@ -83,6 +83,10 @@ async def hire(
     * `no tab`, `left`: The request has no tab, or the buyer has already left the call.
     * `limit`: The buyer's own limit is reached. This error is a `BudgetExceeded`.
 
+    The buyer's account must belong to `speaker`, and must not be empty. Payments are reported in events that all agents
+    can read. Like ordinary requests, `Tab.request` and `Tab.stream` accept `budget`, which names a budget for model
+    calls.
+
     Args:
         speaker: The buyer, which is a `Node` or a `Context`.
         listing: One of the results of `listings`.

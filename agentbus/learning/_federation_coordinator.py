@@ -263,6 +263,10 @@ class Federation:
         nothing, and only load the latest weights. A program that was interrupted between two calls trains again from
         the start.
 
+        Later calls also continue the privacy account. The run ends with `TooFewReplies` if fewer than `enough` learners
+        are online for `deadline_s`, if fewer than `enough` learners deliver a usable update in that time, or if no
+        learner delivers one. It therefore also fails if all learners are too slow for `deadline_s`.
+
         Args:
             count: how many rounds.
             until: a function that receives the `Done` of each round, and returns true to end the run.

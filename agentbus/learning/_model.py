@@ -125,6 +125,9 @@ class Evaluated(dict[str, float]):
 class Done:
     """The result of one training round, in which the learners train and their new weights (updates) are combined.
 
+    The outcome ``"not finite"`` means that a learner's weights contain NaN or infinity, and ``"wrong shape"`` means
+    that they do not have the shapes of the model.
+
     Attributes:
         number: the number of the round, from 1.
         counted: the names of the learners whose updates are included in the new weights.

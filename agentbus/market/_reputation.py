@@ -85,6 +85,9 @@ class Reputation:
 
     One process holds all ratings in memory, for at most 100,000 agents and 1,000,000 pairs of a rater and a rated
     agent. The distributed form of EigenTrust is not implemented.
+
+    Ratings from trusted agents count more. A rater whose ratings have all decayed passes its trust to the pre-trusted
+    agents too.
     """
 
     def __init__(self, config: ReputationConfig) -> None:

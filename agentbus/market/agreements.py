@@ -225,6 +225,10 @@ class Agreement:
     hold has expired. If the usage is not paid by `settle_until_s` and there is an arbiter, the provider is instructed
     to open a dispute. To avoid a needless dispute, pass `Paid` as soon as the payment is in the ledger.
 
+    The hold is for the offered price multiplied by the demand's `units`. Without an arbiter, an unpaid provider cannot
+    open a dispute. `agentbus.market.encode` and `agentbus.market.decode` convert the events to and from protobuf
+    messages.
+
     Args:
         demand: The buyer's demand and its terms.
 

@@ -44,6 +44,10 @@ class Charter:
     The proposer cannot choose another rule. A decision counts only under the charter that was in force when it was
     logged.
 
+    With four witnesses, three must cosign, so one witness may fail, lie or move while decisions continue. A witness's
+    folder holds the last checkpoint that it has cosigned. The charter fixes each witness's name and key, but not its
+    machine.
+
     Args:
         name: The group's name.
         members: Maps each member's name to its public key, which is `KeyPair.public`. A charter can have up to 1,000

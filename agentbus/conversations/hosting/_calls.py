@@ -75,6 +75,8 @@ class ModelCall(FrameworkCall):
     Entering the block reserves the maximum cost in all budgets that pay for the call, or raises `BudgetExceeded`.
     Leaving the block charges the actual usage, and records the call for the ``agentbus why`` command and the audit log.
 
+    If the server reports no token count, each byte is charged as a token.
+
     Attributes:
         longest: The maximum number of tokens to request from the model, or 0 for no limit. Read this attribute inside
             the ``async with`` block, because entering the block can change it.

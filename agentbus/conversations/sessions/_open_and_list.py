@@ -87,6 +87,9 @@ def session(
     A supplied history is shortened like any other. Beyond 100 images or 32 MiB of images, the oldest images are
     replaced with text placeholders.
 
+    Sessions with other names do not receive the history. The client's system messages stay when the history is
+    shortened.
+
     Args:
         ctx: The context of the turn.
         name: The name of the session, which can be any string of up to 200 characters. Each agent has its own sessions.

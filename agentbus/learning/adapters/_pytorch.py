@@ -33,6 +33,10 @@ class TorchLearner(Learner):
     names, and counts that often towards a clipping norm. Every entry must convert to numpy, so a quantized module needs
     your own `Learner` that selects the trained tensors.
 
+    For LoRA, every machine loads the pretrained model itself, and only the LoRA matrices and the head are sent. In
+    ``examples/lora.py``, these are 37,634 of MiniLM's 22.75 million parameters. Seed the generator before you load the
+    model, because a frozen layer that the checkpoint lacks must be equal on every machine.
+
     Args:
         model: the module, on the device where it is trained. Each learner needs its own module.
         train: a function that is called as ``train(model, plan)``, and trains the module in place. It may return

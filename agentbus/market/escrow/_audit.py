@@ -71,6 +71,8 @@ class Auditor:
     all transactions.
 
     Use this class to audit a backup.
+
+    Call ``read(key, value)`` for each message in the backup, and then call `audit`.
     """
 
     def __init__(self) -> None:

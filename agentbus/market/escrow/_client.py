@@ -81,6 +81,9 @@ class EscrowClient:
     automatically, so that no timer has to survive a crash. After a restart, a payer should repeat its open calls, and
     call `refund` for its expired holds.
 
+    Common reasons for a refusal are `OVERDRAFT`, `NO_SUCH_ACCOUNT`, `NOT_YOURS`, `ID_REUSED` and `ENDED`. A crash of
+    the payer loses neither its money nor its holds.
+
     Args:
         speaker: The `Context` or `Node` on whose behalf the client sends its requests.
         ledger: The name of the ledger.

@@ -42,6 +42,8 @@ class EscrowConfig:
     One of these agents, the *writer*, executes all commands. It stores transactions, accounts and holds as *records*,
     and commits the records in batches.
 
+    By default, the ledger has up to three replicas, and its 256 MiB hold about 800,000 transactions.
+
     Attributes:
         batch: The maximum number of records in one commit. This includes the *head*, a record in every commit that
             names the current writer.

@@ -57,6 +57,8 @@ class TurnInterrupted(DeadlineExceeded):
 
     The turn has not failed. It continues when a node hosts its agent again.
 
+    Unlike other `DeadlineExceeded` errors, this error is not retryable.
+
     Remedy:
         Do not send the request again, because the work would be done twice. Read the answer later with `Node.follow`,
         or end the turn with `Node.cancel`.
