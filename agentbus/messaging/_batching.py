@@ -132,20 +132,26 @@ class MessageBatch:
         if not payloads or (size := self.size + len(payload) + ENTRY_BYTES) > self.limit:
             return False
         if cause or self.traces or self.causes:
-            if cause and size + cause_bytes(cause) > self.limit:
+            cause_size = cause_bytes(cause)
+            if size + cause_size > self.limit:
                 return False
-            self.put(payload, cause)
+            self.put(payload, cause, cause_size)
             return True
         payloads.append(payload)
         self.size = size - (ENTRY_BYTES - MESSAGE_BYTES)
         return True
 
-    def put(self, payload: bytes, cause: Cause | str = "") -> bool:
-        """Add a message without a size check, and return whether it is the first. A `cause` string is only a trace."""
+    def put(self, payload: bytes, cause: Cause | str = "", cause_size: int = 0) -> bool:
+        """Add a message without a size check, and return whether it is the first.
+
+        Args:
+            cause: The message's cause. A string is only a trace.
+            cause_size: The result of `cause_bytes` if the caller has already computed it, and 0 otherwise.
+        """
         payloads = self.payloads
         payloads.append(payload)
         self.size += len(payload) + MESSAGE_BYTES
-        trace = self._caused(cause) if cause or self.causes else ""
+        trace = self._caused(cause, cause_size) if cause or self.causes else ""
         if trace or self.traces:
             missing = len(payloads) - 1 - len(self.traces)
             self.traces.extend([""] * missing)
@@ -154,11 +160,11 @@ class MessageBatch:
         self.open = 0 if self.traces or self.causes else self.room
         return len(payloads) == 1
 
-    def _caused(self, cause: Cause | str) -> str:
+    def _caused(self, cause: Cause | str, cause_size: int) -> str:
         """Record the cause of the last message, and return its trace."""
         causes = self.causes
         if isinstance(cause, str):
-            trace, cause = cause, NO_CAUSE
+            trace, cause, cause_size = cause, NO_CAUSE, 0
             if not causes:
                 return trace
         else:
@@ -170,7 +176,7 @@ class MessageBatch:
             causes[-1] = cause, causes[-1][1] + 1
         else:
             causes.append((cause, 1))
-            self.size += cause_bytes(cause)
+            self.size += cause_size or cause_bytes(cause)
         return trace
 
     def add_request(self, payload: bytes, deadline_ms: int, call: RequestCall) -> bool:

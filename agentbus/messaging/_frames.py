@@ -9,10 +9,12 @@ for bytes that break this rule or are not a frame of a known version.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import accumulate
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -120,7 +122,7 @@ def cause_bytes(cause: Cause | str) -> int:
     if isinstance(cause, str):
         return len(cause)
     message, first, budget, trace, tab = cause
-    texts = message + first + trace + tab
+    texts = f"{message}{first}{trace}{tab}"
     size = CAUSE_BYTES + (3 if tab else 0)
     if budget is not None:
         texts += budget.name + budget.owner + budget.turn + budget.keeper
@@ -153,15 +155,24 @@ class Frame:
         causes: The causes of the messages, run-length encoded as pairs of a cause and a count.
     """
 
-    # These are class defaults, because most frames use few of them.
-    deadlines_ms: Sequence[int] = ()
-    traces: Sequence[str] = ()
-    answers: Sequence[int] = ()
-    sources: Sequence[str] = ()
-    asking: RequestOptions | None = None
-    parts: Sequence[int] = ()
-    node = ""
-    causes: Sequence[tuple[Cause, int]] = ()
+    __slots__ = (
+        "_run_ends",
+        "answers",
+        "asking",
+        "causes",
+        "deadlines_ms",
+        "epoch",
+        "hops",
+        "node",
+        "parts",
+        "payloads",
+        "sequence",
+        "source",
+        "sources",
+        "time_us",
+        "traces",
+        "type",
+    )
 
     def __init__(
         self,
@@ -188,21 +199,15 @@ class Frame:
         self.sequence = sequence
         self.time_us = time_us
         self.payloads = payloads
-        if deadlines_ms:
-            self.deadlines_ms = deadlines_ms
-        if traces:
-            self.traces = traces
-        if answers:
-            self.answers = answers
-        if sources:
-            self.sources = sources
-        if asking is not None:
-            self.asking = asking
-        if parts:
-            self.parts = parts
-            self.node = node
-        if causes:
-            self.causes = causes
+        self.deadlines_ms: Sequence[int] = deadlines_ms or ()
+        self.traces: Sequence[str] = traces or ()
+        self.answers: Sequence[int] = answers or ()
+        self.sources: Sequence[str] = sources or ()
+        self.asking = asking
+        self.parts: Sequence[int] = parts or ()
+        self.node = node if parts else ""
+        self.causes: Sequence[tuple[Cause, int]] = causes or ()
+        self._run_ends: list[int] | None = None
 
     def message_id(self, index: int) -> MessageId:
         """Return the id of the message at `index`."""
@@ -210,22 +215,27 @@ class Frame:
 
     def cause(self, index: int) -> Cause:
         """Return the cause of the message at `index`; `NO_CAUSE` if it starts a chain."""
-        for cause, count in self.causes:
-            if index < count:
-                return cause
-            index -= count
-        return NO_CAUSE
+        run = bisect_right(self._run_ends or self._index_runs(), index)
+        return self.causes[run][0] if run < len(self.causes) else NO_CAUSE
 
     def causes_in(self, start: int, stop: int) -> list[tuple[Cause, int]]:
         """Return the run-length encoded causes of the messages in ``range(start, stop)``."""
+        ends = self._run_ends or self._index_runs()
+        run = bisect_right(ends, start)
         found: list[tuple[Cause, int]] = []
-        place = 0
-        for cause, count in self.causes:
-            here = min(place + count, stop) - max(place, start)
-            if here > 0:
-                found.append((cause, here))
-            place += count
+        while start < stop and run < len(ends):
+            end = min(ends[run], stop)
+            found.append((self.causes[run][0], end - start))
+            start, run = end, run + 1
         return found
+
+    def _index_runs(self) -> list[int]:
+        """Store and return the index at which each run of `causes` ends.
+
+        In a pipeline, every message has its own cause. A linear search would then take quadratic time for a frame.
+        """
+        self._run_ends = list(accumulate([count for _, count in self.causes]))
+        return self._run_ends
 
 
 def encode_frame(frame: Frame) -> bytes:
@@ -265,7 +275,10 @@ def encode_frame(frame: Frame) -> bytes:
             wire.window = window
     for cause, count in frame.causes:
         message, first, budget, _, tab = cause
-        added = wire.causes.add(message=message, first="" if first == message else first, count=count)
+        added = wire.causes.add()
+        added.message, added.count = message, count
+        if first != message:
+            added.first = first
         if budget is not None:
             added.budget, added.owner, added.turn, added.keeper, added.since_s, added.signature = budget
         if tab:
@@ -278,19 +291,29 @@ def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking
 
     An `answer` of 0 is omitted. A deadline of 0 is omitted too, unless there is `asking`.
     """
+    type_name, source, epoch, hops, sequence, time_us = head
+    before, after = _constant_fields(type_name, source, epoch, hops, asking)
     wire = OneMessage()
-    wire.type, wire.source, wire.epoch, hops, wire.sequence, wire.time_us = head
-    wire.payload = payload
-    if hops:
-        wire.hops = hops
+    wire.sequence, wire.time_us, wire.payload = sequence, time_us, payload
     if deadline_ms:
         wire.deadline_ms = deadline_ms
     if answer:
         wire.answer = answer
-    if asking is not None:
-        wire.signs = True
-        wire.queue_ms, wire.window = asking
-    return ONE + wire.SerializeToString()
+    return b"".join((before, wire.SerializeToString(), after))
+
+
+@lru_cache(maxsize=1024)
+def _constant_fields(
+    type_name: str, source: str, epoch: int, hops: int, asking: RequestOptions | None
+) -> tuple[bytes, bytes]:
+    """Serialize the fields that a sender repeats in every frame, which are numbered below and above all other fields.
+
+    A serialized protobuf message is the concatenation of its fields.
+    """
+    before = ONE + OneMessage(type=type_name, source=source, epoch=epoch, hops=hops).SerializeToString()
+    if asking is None:
+        return before, b""
+    return before, OneMessage(signs=True, queue_ms=asking.queue_ms, window=asking.window).SerializeToString()
 
 
 class SingleFrames:

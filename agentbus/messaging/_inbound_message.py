@@ -187,7 +187,8 @@ class Inbound:
         if self._caused is None or self._caused[0] != index:
             frame = self.frame
             before = frame.cause(index) if frame.causes else NO_CAUSE
-            own = str(frame.message_id(index)) if frame.source else self._foreign_id()
+            # This equals `str(frame.message_id(index))`, which takes several times as long.
+            own = f"{frame.source}:{frame.epoch}:{frame.sequence + index}" if frame.source else self._foreign_id()
             trace = frame.traces[index] if frame.traces else ""
             self._caused = index, Cause(own, before.first or own, before.budget, trace)
         return self._caused[1]

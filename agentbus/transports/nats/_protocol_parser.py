@@ -35,7 +35,10 @@ _HEADER_LINE = b"NATS/1.0"
 _BARE_NO_RESPONDERS = b"NATS/1.0 503\r\n\r\n"
 _ONLY_ID = re.compile(rb"NATS/1\.0\r\nNats-Msg-Id: ([!-~]+)\r\n\r\n").fullmatch
 _ONE_HEADER = re.compile(rb"NATS/1\.0\r\n([^:\r\n]+):([^\r\n]*)\r\n\r\n")
-_TOKEN = r"[^\s.*>\x00-\x1f\x7f]+"
+_WHITESPACE = r" \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000"
+"""Unicode's whitespace, without the ASCII control characters. A regular expression matches this list faster than a
+character category."""
+_TOKEN = rf"[^{_WHITESPACE}.*>\x00-\x1f\x7f]++"
 _SUBJECT = re.compile(rf"{_TOKEN}(?:\.{_TOKEN})*")
 _BLANKS = re.compile(rb"[ \t]+")
 _HEADER_NAME = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+", re.ASCII)
