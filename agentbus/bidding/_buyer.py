@@ -1,7 +1,7 @@
 """The buyer's side of the contract net protocol. `Negotiation` decides, and this module does its I/O.
 
 Messages are handled directly in the transport's callback, so each step of the protocol takes one loop iteration. The
-award directly follows the last bid, and the rejections directly follow the result.
+award directly follows the last bid. The rejection is sent when the buyer's task resumes after the result.
 
 A bidder is identified by its key (see `_weighted_negotiation`). Its award, its cancellation and the checks whether it
 is alive go to the inbox of its node. Bidders of earlier releases do not name their node, and are addressed by name.
@@ -131,6 +131,7 @@ class Delegation(RequestCall, Generic[R]):
         "_ended",
         "_epochs",
         "_expected",
+        "_heard_s",
         "_job",
         "_lives",
         "_log",
@@ -140,6 +141,7 @@ class Delegation(RequestCall, Generic[R]):
         "_patient",
         "_peers",
         "_port",
+        "_records",
         "_rejected",
         "_reply",
         "_reply_name",
@@ -176,6 +178,7 @@ class Delegation(RequestCall, Generic[R]):
         self._ended: asyncio.Future[Ended] = loop.create_future()
         super().__init__(cast("asyncio.Future[Any]", self._ended), f"{name} to any bidder", deadline_s)
         self._port = port
+        self._records = port.bus.shared(JobRecords)
         self._job = job
         self._name = name
         self._reply = reply
@@ -184,7 +187,7 @@ class Delegation(RequestCall, Generic[R]):
         self._log = log
         self._cause = cause
         self._peers = peers
-        self._audience = _audience(port, self._name, peers, now)
+        self._audience = _audience(self._records, name, peers, now)
         self._lives = self._audience.lives
         self._expected = self._awaited()
         self._patient = patience_s == inf
@@ -201,6 +204,7 @@ class Delegation(RequestCall, Generic[R]):
         self._nodes: dict[str, str] = {}
         self._awards: dict[str, _SentAward] = {}
         self._epochs: dict[str, int] = {}  # the epoch from which each result came
+        self._heard_s: dict[str, float] = {}  # the last message of each winner since the last wake-up
         self._results: dict[str, R] = {}
         self._spoken = spoken
         self._speakers: dict[str, StreamingCall] = {}
@@ -235,7 +239,7 @@ class Delegation(RequestCall, Generic[R]):
         if self._is_quarantined(bidder):
             self._note_set_aside("discarded", bidder, QUARANTINED)
             return None
-        if bus.shared(JobRecords).rng.random() < weight:
+        if self._records.rng.random() < weight:
             return True
         self._note_set_aside("ranked last", bidder, f"it is not fully trusted, and competes for {weight:.0%} of jobs")
         return False
@@ -264,6 +268,7 @@ class Delegation(RequestCall, Generic[R]):
                 self._audience.missed(self._expected - machine.answered)
             if machine.phase != "ended":  # it was cancelled here, or the call could not be sent
                 self.happened(Withdrawn())
+            self._reject()
             self._tick_at(None)
             self._let_go()
             self._awards.clear()  # breaks the reference cycles to self, so no garbage collection is needed
@@ -295,7 +300,7 @@ class Delegation(RequestCall, Generic[R]):
                 award_call.end()
             bus.calls.remove(award_call)
         for name in self._machine.accepted:
-            bus.shared(JobRecords).end(name, self)
+            self._records.end(name, self)
 
     @property
     def buyer(self) -> str:
@@ -326,8 +331,7 @@ class Delegation(RequestCall, Generic[R]):
         return self._port.source, self._port.bus.epoch, self.sequence
 
     def _note(self, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
-        port = self._port
-        port.bus.shared(JobRecords).decisions.note(self._log, self.key, port.source, what, names, values)
+        self._records.decisions.note(self._log, self.key, self._port.source, what, names, values)
 
     def _note_set_aside(self, what: str, bidder: str, reason: str) -> None:
         self._note(what, _SET_ASIDE, (name_of(bidder), self._nodes.get(bidder) or None, reason))
@@ -375,8 +379,11 @@ class Delegation(RequestCall, Generic[R]):
     # -- incoming messages -----------------------------------------------------------------------------------------
 
     def heard(self, winner: str) -> None:
-        """Record a message from a winner, which shows that the winner is still working."""
-        self.happened(Heard(winner))
+        """Record a message from a winner, which shows that the winner is still working.
+
+        A message only postpones the winner's replacement, so the state machine needs it only at the next wake-up.
+        """
+        self._heard_s[winner] = self._time()
 
     def happened(self, event: Event) -> None:
         """Pass an event to the state machine, and carry out the effects."""
@@ -496,13 +503,16 @@ class Delegation(RequestCall, Generic[R]):
         self._bucket = self._when_s = None
         if self._machine.doing:
             now = self._time()
-            lives = _audience(self._port, self._name, self._peers, now).lives
+            lives = _audience(self._records, self._name, self._peers, now).lives
             for bidder in tuple(self._machine.doing):
                 if bidder in self._lives and bidder not in lives:
                     self.happened(Lost(bidder))
                 elif bidder in self._machine.doing:
                     self._check(bidder, now)
             self._checked_s = now
+        while self._heard_s:
+            winner, heard_s = self._heard_s.popitem()
+            self._machine.handle(Heard(winner), heard_s)
         self.happened(Tick())
         self._tick_at(self._next())
 
@@ -533,7 +543,7 @@ class Delegation(RequestCall, Generic[R]):
     def _award_by_name(self, bidder: str) -> None:
         """Repeat an award that the broker has rejected. Permissions for earlier releases allow only names."""
         bus, sent = self._port.bus, self._awards[bidder]
-        records = bus.shared(JobRecords)
+        records = self._records
         if not records.awards_by_name:
             records.awards_by_name = True
             self._log.warning(
@@ -566,10 +576,17 @@ class Delegation(RequestCall, Generic[R]):
             case Ended():
                 if not self._ended.done():
                     self._ended.set_result(effect)
-                if self._rejected is not None:  # sent after the result, to share a write with the next message
-                    self._port.bus.hold()
-                    subject = self._port.bus.subjects.closed(self._name)
-                    self._tell(subject, rejection(self.sequence, self._rejected.price))
+
+    def _reject(self) -> None:
+        """Send the rejection, if there are losing bidders.
+
+        It waits for the end of the loop iteration, and so do the calls for proposals that follow it. If several results
+        arrive together, every bidder then receives one frame of rejections and one frame of new calls.
+        """
+        if self._rejected is not None:
+            bus = self._port.bus
+            bus.hold()
+            self._tell(bus.subjects.closed(self._name), rejection(self.sequence, self._rejected.price))
 
     def _award(self, effect: Accept) -> None:
         port = self._port
@@ -586,7 +603,7 @@ class Delegation(RequestCall, Generic[R]):
         self._note("awarded", _AWARDED, (name, bid.bid, effect.ranked.price, round(effect.timeout_s, 3)))
         message = award(self.sequence, effect.ranked, name, patient=self._patient)
         what, timeout_s, asking = f"{self._name} to {name!r}", effect.timeout_s, TIMED
-        port.bus.shared(JobRecords).begin(bidder, self)
+        self._records.begin(bidder, self)
         if self._spoken is None:
             award_call: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
         else:
@@ -623,7 +640,7 @@ class Delegation(RequestCall, Generic[R]):
         """
         if self._is_quarantined(bidder):
             raise Refused(QUARANTINED)
-        node = "" if self._port.bus.shared(JobRecords).awards_by_name else self._nodes[bidder]
+        node = "" if self._records.awards_by_name else self._nodes[bidder]
         return node and check_length(self._port.bus.heartbeats.where(node, peer_of(bidder).epoch))
 
     def _cancel(self, bidder: str) -> None:
@@ -700,8 +717,8 @@ class _StreamedResult(ChunkQueue):
             delegation.spoke(self._bidder, item[1], item[2])
 
 
-def _audience(port: Port, name: str, peers: PeerView, now: float) -> KnownBidders:
-    audiences = port.bus.shared(JobRecords).audiences
+def _audience(records: JobRecords, name: str, peers: PeerView, now: float) -> KnownBidders:
+    audiences = records.audiences
     audience = audiences.get(name)
     if audience is None:
         audience = audiences[name] = KnownBidders()

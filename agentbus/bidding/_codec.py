@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError, Message
@@ -94,13 +95,19 @@ def call_of(payload: bytes) -> DecodedCall:
     """Decode a call for proposals."""
     try:
         message = CallForProposals.FromString(payload)
-        if message.team:
-            check_name(check_length(message.team, "the team's name"), "the team's name")
+        value = message.value if message.HasField("value") else None
+        terms = _checked_terms(value, message.team, message.second_price, message.again)
     except (DecodeError, SubjectError) as error:
         return DecodedCall(b"", Terms(), broken=str(error))
-    value = message.value if message.HasField("value") else None
-    terms = Terms(value, message.team, message.second_price, message.again)
     return DecodedCall(message.job, terms, message.result, "", message.copies)
+
+
+@lru_cache(maxsize=256)  # a buyer offers most jobs on the same terms
+def _checked_terms(value: float | None, team: str, second_price: bool, again: bool) -> Terms:
+    """Return the terms of a call. Raises `SubjectError` if the team's name is invalid."""
+    if team:
+        check_name(check_length(team, "the team's name"), "the team's name")
+    return Terms(value, team, second_price, again)
 
 
 def rejection_of(payload: bytes) -> ClosedCall:
@@ -109,8 +116,9 @@ def rejection_of(payload: bytes) -> ClosedCall:
         message = Rejection.FromString(payload)
     except DecodeError:
         return ClosedCall(-1, None)
-    has_valid_price = message.HasField("price") and not invalid("the price", message.price)
-    return ClosedCall(message.call, message.price if has_valid_price else None)
+    price = message.price
+    has_valid_price = (price or message.HasField("price")) and not invalid("the price", price)
+    return ClosedCall(message.call, price if has_valid_price else None)
 
 
 def bid_of(bidder: str, payload: bytes) -> tuple[Bid, str]:

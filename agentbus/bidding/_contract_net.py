@@ -163,14 +163,13 @@ Effect = Accept | Reject | Cancel | Ended
 
 def invalid(what: str, number: object, most: float | None = None, whose: str = "") -> InvalidBid | None:
     """Return an error unless the number is finite, at least 0 and at most `most`."""
-    highest = inf if most is None else most
     if isinstance(number, float):  # the common case; the protocol check is twenty times slower
-        if 0 <= number <= highest and number != inf:
+        if 0.0 <= number < inf and (most is None or number <= most):
             return None
     elif isinstance(number, SupportsFloat):
         # The value may be an int that is too large for a float, or a type that only looks like a number.
         with suppress(ArithmeticError, ValueError, TypeError):
-            if 0 <= float(number) <= highest and float(number) != inf:
+            if 0.0 <= float(number) < inf and (most is None or float(number) <= most):
                 return None
     limit = "" if most is None else f" to {most:g}"
     if whose:
@@ -228,8 +227,7 @@ class Negotiation:
         self._proposers: dict[str, None] = {}
         self._twice: set[str] = set()
         self._bids: list[Bid] = []
-        self._next: deque[Ranked] = deque()
-        self._rank: list[Ranked] = []
+        self._next: deque[tuple[Bid, float]] = deque()
         self._accepted: dict[str, Ranked] = {}
         self._until: dict[str, float] = {}
         self._done: list[str] = []
@@ -300,8 +298,8 @@ class Negotiation:
     def _by_name(self, errors: Mapping[str, AgentBusError]) -> dict[str, AgentBusError]:
         return {self._name(bidder): error for bidder, error in errors.items()}
 
-    def _ranking(self) -> tuple[list[Ranked], Mapping[str, AgentBusError]]:
-        """Return the ranked bids, best first, and an error for each bid that is left out."""
+    def _ranking(self) -> tuple[Sequence[tuple[Bid, float]], Mapping[str, AgentBusError]]:
+        """Return the bids with their prices, best first, and an error for each bid that is left out."""
         return self._rule.rank(self._bids, self._value)
 
     # -- bidding ---------------------------------------------------------------------------------------------------
@@ -350,13 +348,13 @@ class Negotiation:
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
-        self._rank = ranked
         self._next.extend(ranked[wanted:])
         return [self._accept(winner, now) for winner in ranked[:wanted]]
 
     # -- doing -----------------------------------------------------------------------------------------------------
 
-    def _accept(self, ranked: Ranked, now: float) -> Accept:
+    def _accept(self, priced: tuple[Bid, float], now: float) -> Accept:
+        ranked = Ranked(*priced)
         self._accepted[ranked.bid.bidder] = ranked
         self._until[ranked.bid.bidder] = self._patient_until(now)
         return Accept(ranked, self._ends_s - now)
@@ -421,12 +419,13 @@ class Negotiation:
 
     def _end(self, error: AgentBusError | None) -> list[Effect]:
         self.phase = "ended"
-        winners = tuple(entry for entry in self._rank if entry.bid.bidder in self._done) if error is None else ()
+        accepted, done = self._accepted, self._done  # bidders are accepted in the order of their rank
+        winners = tuple([accepted[bidder] for bidder in accepted if bidder in done]) if error is None else ()
         effects: list[Effect] = []
         if not isinstance(error, DeadlineExceeded):  # at the deadline no message is needed, because all agents share it
-            price = max((winner.price for winner in winners), default=None)
-            effects += [Cancel(bidder) for bidder in (*self._until, *self._dead) if bidder not in self._done]
-            if lost := tuple(bidder for bidder in self._proposers if bidder not in self._accepted):
-                effects.append(Reject(lost, price))
+            price = max([winner.price for winner in winners]) if winners else None
+            effects += [Cancel(bidder) for bidder in (*self._until, *self._dead) if bidder not in done]
+            if lost := [bidder for bidder in self._proposers if bidder not in accepted]:
+                effects.append(Reject(tuple(lost), price))
         self._until.clear()
         return [*effects, Ended(error, winners)]

@@ -113,11 +113,15 @@ class DecisionHistory:
             if kind not in _PLAIN and not (kind is str and len(value) <= LONGEST):
                 values = tuple(map(_plain, values))
                 break
-        entry = (key, at_us or self._clock_us(), agent, what, names, values)
+        self.add(log, (key, at_us or self._clock_us(), agent, what, names, values))
+
+    def add(self, log: FilteringBoundLogger, entry: _Kept) -> None:
+        """Like `note`, for a complete entry whose values need no conversion."""
         self._kept.append(entry)
         if self._takers:
             self._hand_on(log, entry)
         if log.is_enabled_for(DEBUG):
+            key, _, _, what, names, values = entry
             facts = {name: _plain(fact) for name, fact in zip(names, values, strict=True)}
             log.debug(f"job {what}", job=job_id(key), **facts)
 

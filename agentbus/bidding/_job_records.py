@@ -66,8 +66,8 @@ class JobRecords:
         An empty `buyer` stands for all buyers of this node.
         """
         key = key_of(sender, epoch)
-        for delegation in tuple(self.at_work.get(key, ())):
-            if buyer in ("", delegation.buyer):
+        for delegation in self.at_work.get(key, ()):
+            if not buyer or buyer == delegation.buyer:
                 delegation.heard(key)
 
 

@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from ..errors import AgentBusError, Refused
 from ..peers import PeerId
-from ._award_rules import Bid, Ranked
+from ._award_rules import Bid
 from ._contract_net import Negotiation
 
 QUARANTINED = "it is quarantined"
@@ -57,7 +57,7 @@ class WeightedNegotiation(Negotiation):
     def _name(self, bidder: str) -> str:
         return name_of(bidder)
 
-    def _ranking(self) -> tuple[list[Ranked], Mapping[str, AgentBusError]]:
+    def _ranking(self) -> tuple[Sequence[tuple[Bid, float]], Mapping[str, AgentBusError]]:
         errors: dict[str, AgentBusError] = {}
         if self.competes is None:
             return self._by_rule(self._bids, errors), errors
@@ -71,19 +71,19 @@ class WeightedNegotiation(Negotiation):
                 (first if competes else last).append(bid)
         return [*self._by_rule(first, errors), *(self._by_rule(last, errors) if last else ())], errors
 
-    def _by_rule(self, bids: Sequence[Bid], errors: dict[str, AgentBusError]) -> list[Ranked]:
+    def _by_rule(self, bids: Sequence[Bid], errors: dict[str, AgentBusError]) -> list[tuple[Bid, float]]:
         """Rank bids by the award rule, which receives plain names. Add the bids that it leaves out to `errors`."""
         shown = [Bid(name_of(key), bid, weight) for key, bid, weight in bids]
         ranked, invalid = self._rule.rank(shown, self._value)
         # The bids of two copies can be equal, so they are matched by identity. A subclass of `AwardRule` may return new
         # bids instead, which are matched by name.
-        left = {id(plain): bid.bidder for plain, bid in zip(shown, bids, strict=True)}
-        keyed: list[Ranked] = []
+        left = dict(zip(map(id, shown), bids, strict=True))
+        priced: list[tuple[Bid, float]] = []
         for plain, price in ranked:
-            place = id(plain)
-            if place not in left:
-                place = next((each for each, key in left.items() if name_of(key) == plain.bidder), 0)
-            if place:
-                keyed.append(Ranked(Bid(left.pop(place), plain.bid, plain.weight), price))
-        errors.update({key: invalid[name_of(key)] for key in left.values() if name_of(key) in invalid})
-        return keyed
+            if (bid := left.pop(id(plain), None)) is not None:
+                priced.append((bid, price))
+            elif place := next((each for each, bid in left.items() if name_of(bid.bidder) == plain.bidder), 0):
+                priced.append((Bid(left.pop(place).bidder, plain.bid, plain.weight), price))
+        if invalid:
+            errors.update({key: invalid[name_of(key)] for key, _, _ in left.values() if name_of(key) in invalid})
+        return priced

@@ -31,6 +31,7 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._quarantine import is_quarantined
 from ..messaging._serialization import Frame, full_name
 from ..peers import PeerId
+from ._award_inbox import AwardInbox
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
@@ -78,13 +79,16 @@ class Bidder:
 
     __slots__ = (
         "_awards",
+        "_decisions",
         "_engagements",
         "_held",
         "_host",
+        "_inbox",
         "_name",
         "_offer",
         "_open",
         "_policy",
+        "_proposal",
         "_reoffers",
         "_returns",
         "_spec",
@@ -99,6 +103,9 @@ class Bidder:
         self._name = full_name(spec.type)
         self._returns = full_name(spec.reply)
         self._offer = offer
+        self._decisions = host.port.bus.shared(JobRecords).decisions
+        self._inbox = host.port.bus.shared(AwardInbox)
+        self._proposal = proposal(0.0, 0.0, host.node)  # reused, because a reply is serialized at once
         self._subject = host.port.bus.subjects.agent(host.name, AWARD)
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
         self._taken: OrderedDict[JobKey, int] = OrderedDict()  # the number of the award
@@ -123,13 +130,16 @@ class Bidder:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
         bus = self._host.port.bus
-        bus.hold()  # batch the bids of all agents on this node
+        if len(frame.payloads) > 1 or len(self._inbox.agents) > 1:
+            bus.hold()  # further bids follow, and all of them share one frame
         source, epoch, number = frame.source, frame.epoch, frame.sequence
-        queue, at_us = self.queue(), bus.clock_us()  # constant while this frame is handled
+        # These three values are constant while this frame is handled.
+        queue, at_us, quarantined = self.queue(), bus.clock_us(), self._is_quarantined()
         for index, call in enumerate(inbound.read(call_of)):
             key = (source, epoch, number + index)
             if key not in self._open and key not in self._taken and (call.copies or not namesake):
-                self._answer(inbound, index, key, call, queue, at_us)
+                decision = Decision(refusal=Refused(QUARANTINED)) if quarantined else self._consider(call, queue)
+                self._answer(inbound, index, key, call, decision, at_us)
         self._forget(inbound.received_s)
 
     def _forget(self, now: float) -> None:
@@ -147,17 +157,21 @@ class Bidder:
             self._held -= len(known.job)
         return known
 
-    def _answer(self, inbound: Inbound, index: int, key: JobKey, call: DecodedCall, queue: float, at_us: int) -> None:
-        host, frame = self._host, inbound.frame
+    def _consider(self, call: DecodedCall, queue: float) -> Decision:
+        """Returns the agent's decision about a call for proposals."""
         payload, terms, result, broken, _ = call
-        if self._is_quarantined():
-            decision = Decision(refusal=Refused(QUARANTINED))
-        elif broken:
-            decision = Decision(refusal=SchemaMismatch(f"not a call for proposals: {broken}"))
-        elif result and result != self._returns:
-            decision = Decision(refusal=SchemaMismatch(f"it returns a {self._returns}, not a {result}"))
-        else:
-            decision = self._decide(payload, terms, queue)
+        if broken:
+            return Decision(refusal=SchemaMismatch(f"not a call for proposals: {broken}"))
+        if result and result != self._returns:
+            return Decision(refusal=SchemaMismatch(f"it returns a {self._returns}, not a {result}"))
+        return self._decide(payload, terms, queue)
+
+    def _answer(
+        self, inbound: Inbound, index: int, key: JobKey, call: DecodedCall, decision: Decision, at_us: int
+    ) -> None:
+        """Records a decision, and sends the bid or the refusal."""
+        host, frame = self._host, inbound.frame
+        payload, terms = call.job, call.terms
         own_cost, cost, weight, bid, refusal = decision
         if bid is None or weight is None or cost is None:
             error = refusal or Refused("")
@@ -167,13 +181,14 @@ class Bidder:
                 host.failed(self._spec.name, error.__cause__)
             return
         values = (self._spec.name, terms.value, cost, weight, bid)
-        host.port.bus.shared(JobRecords).decisions.note(host.log, key, host.name, "bid", _BID, values, at_us)
+        self._decisions.add(host.log, (key, at_us, host.name, "bid", _BID, values))
         deadlines = frame.deadlines_ms
         expires_s = inbound.received_s + (deadlines[index] / 1000 if deadlines else 0.0)
         self._held += len(payload)
         cause = frame.cause(index).message if frame.causes else ""
         self._open[key] = OpenBid(payload, terms, own_cost, cost, bid, weight, expires_s, self._awards, cause)
-        host.port.reply(inbound.inbox, frame.sequence + index, proposal(bid, weight, host.node), frame.hops + 1)
+        self._proposal.bid, self._proposal.weight = bid, weight
+        host.port.reply(inbound.inbox, frame.sequence + index, self._proposal, frame.hops + 1)
 
     def _is_quarantined(self) -> bool:
         host = self._host
@@ -181,8 +196,7 @@ class Bidder:
         return standings is not None and is_quarantined(standings, PeerId(host.name, host.epoch))
 
     def _note(self, key: JobKey, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
-        host = self._host
-        host.port.bus.shared(JobRecords).decisions.note(host.log, key, host.name, what, names, values)
+        self._decisions.note(self._host.log, key, self._host.name, what, names, values)
 
     def _decide(self, payload: bytes, terms: Terms, queue: float | None = None) -> Decision:
         """Returns the agent's current decision about a job."""
@@ -198,7 +212,7 @@ class Bidder:
     def queue(self) -> float:
         """The cost of all jobs that were awarded and have not ended, divided by the concurrency."""
         busy = self._under_way()
-        return sum(engagement.contract.cost for engagement in busy) / self._spec.concurrency if busy else 0.0
+        return sum([engagement.contract.cost for engagement in busy]) / self._spec.concurrency if busy else 0.0
 
     def _under_way(self) -> list[ActiveContract]:
         """Returns the unfinished jobs that this agent does itself."""
