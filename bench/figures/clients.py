@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
 
-from ..frame import Comparison, Figure, Ground, Measures, Side
+from ..frame import Comparison, Figure, Ground, Measures, NotInstalled, Side
 from ..machine import CLIENTS, python_with_client
 from ..pairs import DEADLINE_S, answered, delivered
-from ..processes import child
+from ..processes import Child, child
 
 SIDES = "bench.sides.clients"
 STAGES = 3
 RATE = 20_000
 BURST = 500
 """The number of events that a burst publishes in one loop iteration."""
+BLOCK = 100
+"""The number of single requests that a client sends before the next client takes its turn."""
 
 
 def _common(ground: Ground, client: str) -> dict[str, Any]:
@@ -56,6 +58,54 @@ async def requests(ground: Ground, client: str, *, full: int, width: int) -> Mea
     python, common = python_with_client(client), _common(ground, client)
     sending = {**common, "count": ground.count(full, 200), "width": width}
     return await answered(f"{SIDES}:answer_requests", common, f"{SIDES}:send_requests", sending, python)
+
+
+class AlternatingRequests:
+    """Measures single requests with all clients in the same seconds.
+
+    The rate of single requests can change by a factor of two from one second to the next, which is far more than the
+    clients differ. The clients therefore take turns, in blocks of `BLOCK` requests. The first side of a round measures
+    all clients, and the other sides collect their results.
+    """
+
+    def __init__(self) -> None:
+        self._rates: dict[str, float] = {}
+
+    async def __call__(self, ground: Ground, client: str) -> Measures:
+        python_with_client(client)  # raises NotInstalled
+        if client not in self._rates:
+            self._rates = await self._measure(ground)
+        return {"rate": self._rates.pop(client)}
+
+    async def _measure(self, ground: Ground) -> dict[str, float]:
+        blocks = ground.count(20, 2)
+        async with AsyncExitStack() as stack:
+            callers: dict[str, Child] = {}
+            for client in ("agentbus", *CLIENTS):
+                with suppress(NotInstalled):
+                    callers[client] = await self._start(stack, ground, client)
+            took_s = dict.fromkeys(callers, 0.0)
+            for _ in range(blocks):
+                for client, caller in callers.items():
+                    caller.tell(go=True)
+                    took_s[client] += (await caller.expect("block"))["took_s"]
+        return {client: blocks * BLOCK / total_s for client, total_s in took_s.items()}
+
+    @staticmethod
+    async def _start(stack: AsyncExitStack, ground: Ground, client: str) -> Child:
+        """Start a responder and a caller, and return the caller."""
+        python, common = python_with_client(client), _common(ground, client)
+
+        async def start(side: str, options: dict[str, Any]) -> Child:
+            process = await stack.enter_async_context(
+                child(f"{SIDES}:{side}", options, python=python, deadline_s=DEADLINE_S)
+            )
+            stack.callback(process.tell, stop=True)
+            await process.expect("ready")
+            return process
+
+        await start("answer_requests", common)
+        return await start("send_blocks", {**common, "count": BLOCK})
 
 
 def _rates(
@@ -116,8 +166,9 @@ FIGURES = (
     _rates(
         "one-request",
         "one request at a time",
-        "The caller sends 2,000 requests to any agent, or to a queue group, one at a time.",
-        partial(requests, full=2_000, width=1),
+        "The caller sends 2,000 requests to any agent, or to a queue group, one at a time. The clients take turns, in "
+        f"blocks of {BLOCK} requests, so that changes in the machine's speed affect all of them alike.",
+        AlternatingRequests(),
         "requests/s",
         0.95,
     ),
@@ -136,6 +187,6 @@ FIGURES = (
         "received. A fourth process publishes one event in each loop iteration, and a fifth counts the results.",
         partial(events, full=30_000, per_iteration=1, stages=STAGES),
         "events/s",
-        None,
+        1.0,
     ),
 )

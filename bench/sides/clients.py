@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from importlib import import_module
 from statistics import quantiles
 from typing import Any, Protocol
@@ -209,16 +210,26 @@ async def answer_requests(channel: Channel, *, client: str, url: str, realm: str
     return {}
 
 
+async def send_blocks(channel: Channel, *, client: str, url: str, realm: str, count: int) -> dict[str, Any]:
+    """Sends `count` requests, one at a time, whenever the benchmark asks for a block, and reports each duration."""
+    request = partial(_checked_request, await connect(client, url, realm))
+    await at_once(request, count, 1)
+    channel.ready()
+    while "stop" not in await channel.told():
+        channel.tell("block", took_s=await at_once(request, count, 1))
+    return {}
+
+
+async def _checked_request(link: Client) -> None:
+    if (await link.request(Question(number=1))).number != 2:
+        raise RuntimeError("the reply is wrong")
+
+
 async def send_requests(
     channel: Channel, *, client: str, url: str, realm: str, count: int, width: int
 ) -> dict[str, Any]:
     """Sends `count` requests to any responder, `width` at once, and checks each reply."""
-    link = await connect(client, url, realm)
-
-    async def request() -> None:
-        if (await link.request(Question(number=1))).number != 2:
-            raise RuntimeError("the reply is wrong")
-
+    request = partial(_checked_request, await connect(client, url, realm))
     await at_once(request, max(width, count // 20), width)
     channel.ready()
     await channel.told()
