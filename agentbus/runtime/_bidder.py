@@ -31,7 +31,6 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._quarantine import is_quarantined
 from ..messaging._serialization import Frame, full_name
 from ..peers import PeerId
-from ._award_inbox import AwardInbox
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
@@ -83,7 +82,6 @@ class Bidder:
         "_engagements",
         "_held",
         "_host",
-        "_inbox",
         "_name",
         "_offer",
         "_open",
@@ -104,7 +102,6 @@ class Bidder:
         self._returns = full_name(spec.reply)
         self._offer = offer
         self._decisions = host.port.bus.shared(JobRecords).decisions
-        self._inbox = host.port.bus.shared(AwardInbox)
         self._proposal = proposal(0.0, 0.0, host.node)  # reused, because a reply is serialized at once
         self._subject = host.port.bus.subjects.agent(host.name, AWARD)
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
@@ -130,8 +127,7 @@ class Bidder:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
         bus = self._host.port.bus
-        if len(frame.payloads) > 1 or len(self._inbox.agents) > 1:
-            bus.hold()  # further bids follow, and all of them share one frame
+        bus.hold()  # batch the bids of all agents on this node
         source, epoch, number = frame.source, frame.epoch, frame.sequence
         # These three values are constant while this frame is handled.
         queue, at_us, quarantined = self.queue(), bus.clock_us(), self._is_quarantined()
