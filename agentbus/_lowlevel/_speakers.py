@@ -29,7 +29,10 @@ def port_of(speaker: Speaker) -> Port:
 
 
 def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
-    """Return the node's only instance of `kind`. It is created on first use, and its ``aclose`` runs at the stop."""
+    """Return the node's only instance of `kind`, which ``kind(bus)`` creates on first use.
+
+    If the instance has a method ``aclose``, that method must be a coroutine function. It runs when the node stops.
+    """
     return speaker._port().bus.shared(kind)
 
 

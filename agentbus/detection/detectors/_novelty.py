@@ -20,6 +20,8 @@ from math import dist, inf, isfinite, log, sqrt
 from operator import itemgetter
 from typing import NamedTuple
 
+from ..._validation import count as whole_number
+from ...errors import ConfigurationError
 from ._univariate_base import UnivariateDetector
 
 WARM_UP = 100
@@ -154,7 +156,9 @@ class Novelty(UnivariateDetector):
 
     The detector follows the value, a short and a long moving average, the distance from the usual value at this hour of
     the day, and the change from one record to the next. A score of 0.5 or more is an alarm. The first 100 records score
-    0, and so does a record whose time is not finite. The detector learns no weekly patterns.
+    0, and so does a record whose time is not finite. The detector learns no weekly patterns. It does not clip the
+    first 100 values, so an extreme one among them hides later anomalies. It often misses a sensor that is stuck at a
+    usual value.
 
     Args:
         quiet: the number of records after an alarm that score 0. With 0, the detector returns every score.
@@ -163,7 +167,9 @@ class Novelty(UnivariateDetector):
     NAME = "novelty"
 
     def __init__(self, quiet: int = QUIET) -> None:
-        self._quiet = quiet
+        self._quiet = whole_number("quiet", quiet)
+        if self._quiet < 0:
+            raise ConfigurationError(f"quiet={quiet} is too small. Use a whole number, at least 0.")
         self._count = self._quiet_left = 0
         self._low, self._high = inf, -inf
         self._mean = self._variance = 0.0  # of the distances

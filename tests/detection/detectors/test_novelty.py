@@ -10,6 +10,7 @@ import pytest
 
 from agentbus.detection.detectors import Detector, Novelty, SnapshotInvalid, make
 from agentbus.detection.detectors._novelty import CAPACITY, DECAY, QUIET, WARM_UP, Observation, PointMemory
+from agentbus.errors import ConfigurationError
 
 
 def noise(count: int, seed: int = 0) -> list[float]:
@@ -142,3 +143,9 @@ def test_point_memory_finds_the_same_distance_as_a_full_search() -> None:
         stored = zip(state[1::3], state[2::3], strict=True)
         assert memory.distance(point) == min((math.dist(point, other) for other in stored), default=0.0)
         memory.offer(Observation(memory.distance(point), point), count)
+
+
+@pytest.mark.parametrize("quiet", [math.nan, -1, "2", 2.5])
+def test_an_invalid_quiet_period_is_refused_at_once(quiet):
+    with pytest.raises(ConfigurationError, match="quiet"):
+        Novelty(quiet)
