@@ -1,0 +1,23 @@
+"""The manual stays short. Options and exceptions belong in docstrings, which the reference shows."""
+
+from pathlib import Path
+from statistics import median
+
+import yaml
+
+ROOT = Path(__file__).parents[2]
+PARTS = ("Start", "Agents", "Failures", "Language models", "Security", "Operations", "Add-ons")
+
+
+def words(entry):
+    name = entry if isinstance(entry, str) else next(iter(entry.values()))
+    [page] = [path for path in (ROOT / "docs" / name, ROOT / name.replace("index", "README")) if path.exists()]
+    return len(page.read_text().split())
+
+
+def test_the_manual_is_within_its_limits():
+    parts = dict(next(iter(part.items())) for part in yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"])
+    pages = [words(entry) for part in PARTS for entry in parts[part]]
+    assert sum(pages) <= 65_000
+    assert median(pages) <= 1_200
+    assert max(pages) <= 3_000
