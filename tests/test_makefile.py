@@ -17,7 +17,7 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
 SLOW = "pytest.mark.slow"
-TESTED_IN = {"_inspection": "cli", "_web": "web", "tables": "data", "wire": "messaging"}
+TESTED_IN = {"_inspection": "cli", "_lowlevel": "lowlevel", "_web": "web", "tables": "data", "wire": "messaging"}
 """The test folders of the packages that have no folder of the same name."""
 FOLDERS = {TESTED_IN.get(path.parent.name, path.parent.name) for path in ROOT.glob("agentbus/*/__init__.py")} | {
     path.parent.name for path in ROOT.glob("tests/*/test_*.py")

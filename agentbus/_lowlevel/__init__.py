@@ -1,7 +1,7 @@
 """The interface that capabilities use beyond the public API.
 
 A capability imports only public names, this package and the shared helpers, which are the private modules at the top of
-``agentbus``. ``tests/test_core_boundary.py`` checks that rule. This module has what most capabilities need:
+``agentbus``. ``tests/lowlevel/test_core_boundary.py`` checks that rule. This module has what most capabilities need:
 
 * State for each node: `node_local`, and `bus_of` for the node's clock, subjects and guard.
 * A sender: `Speaker` is a `Node` or a `Context`, and `port_of` returns the object that sends for it.

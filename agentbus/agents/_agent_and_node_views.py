@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
+from .. import _upward as upward
 from ..messaging._inbound_message import Inbound
 
 if TYPE_CHECKING:
@@ -14,7 +15,6 @@ if TYPE_CHECKING:
 
     from .._subjects import Subjects
     from ..approvals import ApprovalDesk
-    from ..content._public_api import Content
     from ..errors import AgentStopped, Busy
     from ..messaging._durable_stream_monitor import StreamMonitor
     from ..messaging._durable_streams import DurableStreams
@@ -95,7 +95,7 @@ class AgentView(Protocol):
         ...
 
     @property
-    def content(self) -> Content:
+    def content(self) -> upward.Content:
         """The content store, used in the agent's name."""
         ...
 

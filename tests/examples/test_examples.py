@@ -20,7 +20,9 @@ def test_the_readme_has_a_line_for_each_example() -> None:
     listed = re.findall(r"^\| \[`(\w+)`\]", (folder / "README.md").read_text(), re.MULTILINE)
     programs = [path.stem for path in folder.glob("e[0-9][0-9]_*.py")]
     programs += [path.parent.name for path in folder.glob("*/__main__.py")]
-    assert sorted(listed) == sorted([*programs, "frameworks", "synadia_bridge", "fastapi_shop", "tuning", "clients"])
+    assert sorted(listed) == sorted(
+        [*programs, "lora", "frameworks", "synadia_bridge", "fastapi_shop", "tuning", "clients"]
+    )
 
 
 @pytest.mark.slow

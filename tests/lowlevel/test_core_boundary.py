@@ -13,7 +13,7 @@ import pytest
 
 from agentbus import Context
 
-PACKAGE = Path(__file__).parents[1] / "agentbus"
+PACKAGE = Path(__file__).parents[2] / "agentbus"
 CORE = {"agents", "bidding", "declared", "messaging", "observability", "runtime", "security", "storage", "transports"}
 SHARED = {"_lowlevel", "_web", "tables", "wire"}
 TOOLS = {"_inspection", "cli", "demos", "load", "testing"}
