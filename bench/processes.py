@@ -102,15 +102,15 @@ async def child(
         deadline_s: The seconds after which the child exits by itself.
         packages: A folder whose packages take precedence over the packages of this checkout.
     """
-    environment = {**os.environ, "PYTHONPATH": f"{packages}{os.pathsep}{ROOT}"}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     with tempfile.NamedTemporaryFile(prefix="bench-", suffix=".log") as errors:
         process = await create_subprocess_exec(
-            *(python, "-P", "-m", "bench.child", target, json.dumps(options), str(deadline_s)),
+            *(python, "-m", "bench.child", target, json.dumps(options), str(deadline_s)),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=errors,
             env=environment,
-            cwd=ROOT,
+            cwd=packages,  # `python -m` searches this folder first.
             limit=1 << 24,
         )
         deadline = asyncio.get_running_loop().time() + deadline_s
