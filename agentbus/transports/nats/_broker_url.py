@@ -73,18 +73,24 @@ class EndpointServer:
 def servers(endpoint: Endpoint) -> tuple[EndpointServer, ...]:
     """Return the servers in an endpoint's URL, in order.
 
+    An entry without a scheme takes the scheme of the last entry that has one, and that entry's credentials unless it
+    has its own.
+
     Raises:
         UnknownScheme: The scheme is neither ``nats`` nor ``tls``.
         ConfigurationError: The URL has no valid host and port.
     """
-    scheme = "nats"
+    scheme, credentials = "nats", ""
     found: list[EndpointServer] = []
     for part in filter(None, (text.strip() for text in endpoint.url.split(","))):
         if "://" in part:
-            scheme = part.partition("://")[0]
+            scheme, _, address = part.partition("://")
+            credentials = "".join(address.rpartition("@")[:2])
             if scheme not in ("nats", "tls"):
                 raise UnknownScheme(f"scheme {scheme!r} is not NATS: write nats://host:port or tls://host:port")
-        found.append(_server(endpoint, part if "://" in part else f"{scheme}://{part}"))
+        found.append(
+            _server(endpoint, part if "://" in part else f"{scheme}://{'' if '@' in part else credentials}{part}")
+        )
     if not found:
         raise ConfigurationError("a NATS URL is empty: write nats://host:port")
     return tuple(found)
