@@ -64,3 +64,15 @@ def test_no_secret_is_shown() -> None:
     shown = f"{endpoint!r} {servers(endpoint)!r} {servers(Endpoint(url=url))!r} {transport!r} {transport.url}"
     assert "secret" not in shown
     assert transport.url == "nats://h:1"
+
+
+def test_an_entry_without_a_scheme_inherits_the_credentials():
+    found = servers(Endpoint(url="tls://ann:p%40ss@one:1,two:2,bob:own@three:3,four:4,nats://five:5,six:6"))
+    assert [(each.user, each.password, each.secure) for each in found] == [
+        ("ann", "p@ss", True),
+        ("ann", "p@ss", True),
+        ("bob", "own", True),
+        ("ann", "p@ss", True),
+        ("", "", False),
+        ("", "", False),
+    ]
