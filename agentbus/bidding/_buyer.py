@@ -131,8 +131,8 @@ class Delegation(RequestCall, Generic[R]):
         "_ended",
         "_epochs",
         "_expected",
-        "_heard_s",
         "_job",
+        "_last_message_s",
         "_lives",
         "_log",
         "_machine",
@@ -204,7 +204,7 @@ class Delegation(RequestCall, Generic[R]):
         self._nodes: dict[str, str] = {}
         self._awards: dict[str, _SentAward] = {}
         self._epochs: dict[str, int] = {}  # the epoch from which each result came
-        self._heard_s: dict[str, float] = {}  # the last message of each winner since the last wake-up
+        self._last_message_s: dict[str, float] = {}  # the last message of each winner since the last wake-up
         self._results: dict[str, R] = {}
         self._spoken = spoken
         self._speakers: dict[str, StreamingCall] = {}
@@ -383,7 +383,7 @@ class Delegation(RequestCall, Generic[R]):
 
         A message only postpones the winner's replacement, so the state machine needs it only at the next wake-up.
         """
-        self._heard_s[winner] = self._time()
+        self._last_message_s[winner] = self._time()
 
     def happened(self, event: Event) -> None:
         """Pass an event to the state machine, and carry out the effects."""
@@ -510,9 +510,9 @@ class Delegation(RequestCall, Generic[R]):
                 elif bidder in self._machine.doing:
                     self._check(bidder, now)
             self._checked_s = now
-        while self._heard_s:
-            winner, heard_s = self._heard_s.popitem()
-            self._machine.handle(Heard(winner), heard_s)
+        while self._last_message_s:
+            winner, last_message_s = self._last_message_s.popitem()
+            self._machine.handle(Heard(winner), last_message_s)
         self.happened(Tick())
         self._tick_at(self._next())
 
