@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, Self, runtime_checkable
 
 from . import _upward as upward
-from .errors import AgentBusError, DefinitionError, said
+from .errors import AgentBusError, DefinitionError, error_text
 
 __all__ = ["ApprovalDesk", "KeepingDesk", "Question", "Settle", "two_of"]
 
@@ -57,7 +57,7 @@ def asks_for(when: Callable[[Any], object] | None, call: object, log: upward.Fil
     try:
         return bool(when(call))
     except Exception as error:
-        log.warning("when= has failed, so a person is asked", error=f"{type(error).__name__}: {said(error)}")
+        log.warning("when= has failed, so a person is asked", error=f"{type(error).__name__}: {error_text(error)}")
         return True
 
 

@@ -137,7 +137,7 @@ from another task.
 """
 
 
-def said(error: BaseException) -> str:
+def error_text(error: BaseException) -> str:
     """Return an error's message, even if its ``__str__`` fails. A hint is added if an ``await`` was forgotten."""
     try:
         text = str(error)
@@ -145,9 +145,13 @@ def said(error: BaseException) -> str:
         return f"({type(error).__name__}.__str__ raised {type(second).__name__})"
     if isinstance(error, BaseExceptionGroup):  # a group's own message only counts its members
         members: Sequence[BaseException] = getattr(error, "exceptions", ())[:3]  # pyright: ignore[reportUnknownArgumentType]
-        return f"{text}: {'; '.join(f'{type(member).__name__}: {said(member)}' for member in members)}"
+        return f"{text}: {'; '.join(f'{type(member).__name__}: {error_text(member)}' for member in members)}"
     forgotten = isinstance(error, (AttributeError, TypeError)) and "'coroutine'" in text
     return f"{text}: write `await` before the call" if forgotten else text
+
+
+said = error_text
+"""The released name of `error_text`."""
 
 
 def meant(word: str, names: Iterable[str]) -> str:

@@ -17,7 +17,6 @@ Before you add a name, consider giving the core an operation that does the whole
 from __future__ import annotations
 
 from ..agents._agent import default_name, is_hosted, kept, present, set_default_name
-from ..agents._behavior_specs import AT_ONCE
 from ..agents._cross_thread_calls import in_loop
 from ..agents._handler_context import bus_of
 from ..agents._healing_hooks import HealingHooks
@@ -26,7 +25,7 @@ from ..agents._send_argument_validation import pair_of
 from ..messaging._bus import Bus
 from ..messaging._sending_port import Port
 from ..messaging._serialization import full_name, is_message_type, parse_json, serialize
-from ..messaging._site_placement import HUB, hub_of, hub_storage_hint, hub_transport, site_of
+from ..messaging._site_placement import hub_of, hub_storage_hint, hub_transport, site_of
 from ..observability._loggers import get_logger, traced
 from ..runtime._node_state import NodeExtension
 from ..runtime._withdrawal import Withdrawal
@@ -36,8 +35,6 @@ from ._reports import record_activity, report_wait
 from ._speakers import Handling, TaggedSpeaker, logger_of, node_local, port_of
 
 __all__ = [
-    "AT_ONCE",
-    "HUB",
     "AnswerControl",
     "Bus",
     "Executor",

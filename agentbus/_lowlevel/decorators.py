@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 from ..agents._agent_and_node_views import AgentView
-from ..agents._behavior_collection import BRINGS, METER, NEEDS, Rpc, add
-from ..agents._behavior_specs import LifecycleSpec, OnSpec, RpcSpec
+from ..agents._behavior_collection import BRINGS, METER, NEEDS, Rpc, add_final_start_hook
+from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._decorator_validation import check_approval, check_brackets, check_method, written
 from ..agents._middleware import BehaviorMiddleware
 
 __all__ = [
+    "add_final_start_hook",
     "BRINGS",
     "METER",
     "NEEDS",
     "AgentView",
     "BehaviorMiddleware",
-    "LifecycleSpec",
     "OnSpec",
     "Rpc",
     "RpcSpec",
-    "add",
     "check_approval",
     "check_brackets",
     "check_method",

@@ -5,26 +5,21 @@ from __future__ import annotations
 from ..bidding._decision_history import DecisionRecord
 from ..messaging._budget_references import Payment, PaymentFactory
 from ..messaging._inbound_message import Inbound
-from ..messaging._large_message_sender import MOST, SLOWEST
 from ..messaging._request_call import ON_WAIT, RequestCall
-from ..messaging._serialization import FAILURE_TYPE, Cause, Frame, LargeMessage, Pace, as_error, sender_of
+from ..messaging._serialization import FAILURE_TYPE, Cause, Frame, LargeMessage, as_error
 from ..messaging._site_streams import ContentPending
 
 __all__ = [
     "FAILURE_TYPE",
-    "MOST",
     "ON_WAIT",
-    "SLOWEST",
     "Cause",
     "ContentPending",
     "DecisionRecord",
     "Frame",
     "Inbound",
     "LargeMessage",
-    "Pace",
     "Payment",
     "PaymentFactory",
     "RequestCall",
     "as_error",
-    "sender_of",
 ]

@@ -6,7 +6,7 @@ from ..messaging._durable_streams import DurableStreams
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import backend_of, entries_confirmed, get_confirmed, pending_write, read_confirmed
 from ..storage.leases._holder_liveness import HolderLiveness
-from ..storage.leases._leader_election import CONFIG, LeaderElection, open_election_bucket
+from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
 from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._replaying_context import TurnContext, step_scope
@@ -14,7 +14,7 @@ from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
 
 __all__ = [
-    "CONFIG",
+    "is_renewed",
     "REFUSALS",
     "DomainTransport",
     "DurableStreams",

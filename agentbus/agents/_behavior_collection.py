@@ -100,6 +100,11 @@ def add(function: Any, spec: AnySpec) -> None:
     setattr(function, MARK, (*getattr(function, MARK, ()), spec))
 
 
+def add_final_start_hook(function: Any) -> None:
+    """Marks a function as a start hook that runs after the agent's own start hooks."""
+    add(function, LifecycleSpec(name=function.__name__, when="start", last=True))
+
+
 def unwrap(cls: type) -> None:
     """Turns each `@rpc` that other decorators have wrapped back into an `Rpc`, which calls those decorators.
 

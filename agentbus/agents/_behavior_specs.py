@@ -22,12 +22,10 @@ Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
 KeyScope = Literal["node", "realm"]
 MessageType = type[Message]  # an alias, because the field `type` below hides the builtin
+TURNS_OF = "_turns_of_"
+"""The prefix of the inner behavior that runs the durable turns of a method."""
 MAILBOX = 65536
 """The default capacity of a mailbox, in messages. It is large because one socket read can deliver thousands."""
-
-
-AT_ONCE = 64
-"""The default concurrency of an `@rpc` that streams its reply or has a `key`."""
 UNREAD_S = 600.0
 """Seconds after which a streaming reply ends if its reader consumes nothing."""
 MAX_DELIVER = 5
@@ -98,6 +96,11 @@ class Spec:
     middleware: tuple[upward.Middleware, ...] = ()
     rate: Rate | None = None
     unsigned: Unsigned = "refuse"
+
+    @property
+    def method_name(self) -> str:
+        """The name of the user's method. It differs from `name` for the inner behavior of a durable method."""
+        return self.name.removeprefix(TURNS_OF)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

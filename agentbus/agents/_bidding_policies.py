@@ -30,7 +30,7 @@ from google.protobuf.message import Message
 from .. import _upward as upward
 from .._validation import signature_of
 from ..bidding._contract_net import Terms, invalid
-from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
+from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, error_text
 from ..limits import Rate
 from ._behavior_collection import Answer, Rpc
 from ._behavior_specs import MAILBOX, PolicySpec, RpcSpec
@@ -219,7 +219,7 @@ class PolicyState:
         except ENDING:
             raise
         except BaseException as error:
-            failed = HandlerFailed(f"the {step} of {name!r}: {said(error)}", error_type=type(error).__name__)
+            failed = HandlerFailed(f"the {step} of {name!r}: {error_text(error)}", error_type=type(error).__name__)
             failed.__cause__ = error
             return Decision(cost=cost, weight=weight, refusal=failed)
         if (value is not None or weight == 1) and (why := reluctance(cost, bid, weight, value)):

@@ -13,12 +13,12 @@ from typing import Any, Literal, TypeVar
 from google.protobuf.message import Message
 
 from .. import _upward as upward
+from .._message_limits import STREAMING_CONCURRENCY
 from .._subjects import ALL, check_topic
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
 from ._behavior_collection import MARK, Answer, Rpc, add, specs_of
 from ._behavior_specs import (
-    AT_ONCE,
     LONGEST_PAUSE_S,
     MAILBOX,
     MAILBOX_BYTES,
@@ -320,7 +320,7 @@ def rpc(
             raise DefinitionError(f"@rpc at {where}: durable= is for streaming replies: {why}")
         check_key_scope(where, key, key_scope)
         check_unread(where, unread_s, applies=parts and not durable)
-        at_once = concurrency if concurrency is not None else AT_ONCE if parts or key is not None else 1
+        at_once = concurrency if concurrency is not None else STREAMING_CONCURRENCY if parts or key is not None else 1
         check_counts(where, "rpc", concurrency=at_once, mailbox=mailbox, mailbox_bytes=mailbox_bytes)
         check_kinds(where, "rpc", rate=(rate, Rate))
         check_approval(f"@rpc at {where}", approval, when)

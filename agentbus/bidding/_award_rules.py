@@ -14,7 +14,7 @@ from math import isfinite
 from typing import NamedTuple
 
 from .._validation import number, shown, whole
-from ..errors import ENDING, ConfigurationError, InvalidBid, said
+from ..errors import ENDING, ConfigurationError, InvalidBid, error_text
 
 
 class Bid(NamedTuple):
@@ -84,7 +84,7 @@ class AwardRule:
             except BaseException as error:  # `score` is application code
                 text = (
                     f"the award rule's score of {bid.bidder!r} is not a valid number: {type(error).__name__}: "
-                    f"{said(error)}"
+                    f"{error_text(error)}"
                 )
                 unranked[bid.bidder] = InvalidBid(text)
         scored.sort()

@@ -14,7 +14,7 @@ from sys import float_info
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._strings import clip
-from ..errors import said
+from ..errors import error_text
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -159,7 +159,7 @@ def _plain(fact: Any) -> Any:
     if fact is None or isinstance(fact, bool) or (isinstance(fact, int | float) and abs(fact) <= float_info.max):
         return fact
     if isinstance(fact, BaseException):
-        return clip(f"{type(fact).__name__}: {said(fact)}", LONGEST)
+        return clip(f"{type(fact).__name__}: {error_text(fact)}", LONGEST)
     try:
         return clip(str(fact), LONGEST)
     except Exception:  # a cost method may have returned any object

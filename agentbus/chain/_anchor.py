@@ -13,7 +13,7 @@ from .._backoff import backoff_s
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, ChainFailed, ConfigurationError, LedgerInvalid, said
+from ..errors import AgentBusError, ChainFailed, ConfigurationError, LedgerInvalid, error_text
 from ..ledger import Checkpoint, Ledger, Reader
 from ..ledger._merkle import verify_consistency
 from ._client import Chain, DeployedContract, check_seconds
@@ -160,7 +160,7 @@ class Anchor(Agent):
             try:
                 await self.advance()
             except AgentBusError as error:
-                ctx.log.error("the log was not anchored", error=said(error))
+                ctx.log.error("the log was not anchored", error=error_text(error))
                 self.failure, failures = error, failures + 1
                 await asyncio.sleep(backoff_s(failures - 1, 1.0, min(self._every_s, 60.0)))
                 continue

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 # pyright: reportPrivateUsage=false
 
+
 CONTRACTS = ("anchor", "tabs")
 MAX_GAS = 700_000
 """More gas than any transaction of these contracts needs."""

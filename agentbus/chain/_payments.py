@@ -15,7 +15,7 @@ from pathlib import Path
 from .._backoff import backoff_s
 from .._lowlevel import Speaker
 from ..agents._handler_context import Context
-from ..errors import Busy, ChainFailed, ChainUnavailable, ConfigurationError, UnknownTab, said
+from ..errors import Busy, ChainFailed, ChainUnavailable, ConfigurationError, UnknownTab, error_text
 from ..hire import Listing, Payee, Payment, TabTerms
 from ..hire._model import check_amount
 from ..hire._refusals import refused
@@ -223,7 +223,7 @@ class ChainPayments:
         try:
             yield
         except (ChainFailed, OSError) as error:
-            ctx.log.error("could not accept a tab or a payment", buyer=tab.buyer, error=said(error))
+            ctx.log.error("could not accept a tab or a payment", buyer=tab.buyer, error=error_text(error))
             what = "use the chain" if isinstance(error, ChainFailed) else "store the tab"
             raise Busy(f"{tab.seller!r} cannot {what} at the moment. Try again later") from None
 
@@ -303,7 +303,7 @@ class ChainPayments:
             if wei > folder.read(name)[0]:
                 await asyncio.to_thread(folder.write, name, wei, reported.proof)
         except OSError as error:  # The total is still in memory, but is not acknowledged.
-            ctx.log.error("a signed total was not stored, and a crash would lose it", error=said(error))
+            ctx.log.error("a signed total was not stored, and a crash would lose it", error=error_text(error))
         return reported
 
     def _is_signed(self, tab: TabTerms, payment: Payment) -> bool:

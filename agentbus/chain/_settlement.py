@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, UnknownTab, said
+from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, UnknownTab, error_text
 from ..hire._refusals import refused
 from ..hire._seller import LAPSE_S
 from ._payment_channels import RELEASE_GAS, ChannelState, TabsContract
@@ -110,7 +110,7 @@ class Settlement:
             finally:
                 self.folder.unclaim(name)
         except (AgentBusError, OSError) as error:  # One bad tab must not block the others.
-            ctx.log.error("could not settle a tab", tab=f"0x{name.hex()}", error=said(error))
+            ctx.log.error("could not settle a tab", tab=f"0x{name.hex()}", error=error_text(error))
 
     async def recover(self, ctx: Context) -> None:
         """End each recorded tab that is due."""
@@ -143,7 +143,7 @@ class Settlement:
                     if now >= found + ORPHAN_S or self.now() >= record.until:
                         due.append(name)
         except OSError as error:
-            ctx.log.error("could not read the tabs in the folder", error=said(error))
+            ctx.log.error("could not read the tabs in the folder", error=error_text(error))
         self._next_search = {name: at for name, at in self._next_search.items() if at > now}
         return [name for name in due if name not in self._next_search]
 
@@ -231,7 +231,9 @@ class Settlement:
         except ChainUnavailable:
             raise
         except ChainFailed as error:
-            ctx.log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=said(error))
+            ctx.log.warning(
+                "a tab was not released, so its buyer must reclaim it", buyer=buyer, error=error_text(error)
+            )
 
 
 def _is_empty(state: ChannelState) -> bool:

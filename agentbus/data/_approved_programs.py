@@ -16,7 +16,7 @@ from .._lowlevel import full_name
 from .._lowlevel.security import OwnApprovalDesk
 from ..agents._handler_context import Context
 from ..approvals import Question
-from ..errors import ContentFailed, Refused, StorageFailed, said
+from ..errors import ContentFailed, Refused, StorageFailed, error_text
 from ..hire._provider import MAX_PROGRAM
 from ..hire._sandbox import Outcome, require_wasmtime, run_wasm
 from ._codec import ProgramOutput, ReleaseOutput, RunAtData
@@ -49,7 +49,7 @@ class ApprovedPrograms:
             try:
                 outcome = await ctx.work(run_wasm, program, *self._arguments, process=True)
             except Exception as error:  # Even the kind of error may depend on the table.
-                outcome = Outcome(trap=f"{type(error).__name__}: {said(error)}")
+                outcome = Outcome(trap=f"{type(error).__name__}: {error_text(error)}")
         try:
             name = await ctx.work(self._folder.store_output, ctx.sender, address, outcome.output, outcome.trap)
         except OSError:
@@ -85,4 +85,4 @@ async def _read_program(address: str, ctx: Context) -> bytes:
                 raise Refused(f"the program has {size} bytes. An owner runs at most {MAX_PROGRAM}")
             return await file.read()
     except ContentFailed as error:
-        raise Refused(f"{ctx.me} cannot fetch the program: {said(error)}") from None
+        raise Refused(f"{ctx.me} cannot fetch the program: {error_text(error)}") from None

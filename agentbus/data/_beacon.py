@@ -18,7 +18,7 @@ from .._validation import number, shown, text
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, Busy, ConfigurationError, Refused, said
+from ..errors import AgentBusError, Busy, ConfigurationError, Refused, error_text
 from ._ask import _owner_names  # pyright: ignore[reportPrivateUsage]
 from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome_length, known_chromosomes
 from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
@@ -133,7 +133,7 @@ class Beacon(Agent):
             try:
                 answer = await self._ask(ctx, owner, question, wanted)
             except AgentBusError as error:
-                ctx.log.warning("an owner has not answered", owner=owner, error=said(error))
+                ctx.log.warning("an owner has not answered", owner=owner, error=error_text(error))
                 if owner not in self._assemblies or assembly_key(self._assemblies[owner]) in wanted:
                     failures[owner] = type(error).__name__  # Clients do not get the text, which may describe the realm.
                 return False

@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from .._lowlevel import AT_ONCE, kept
+from .._lowlevel import kept
+from .._message_limits import STREAMING_CONCURRENCY
 from .._validation import count, shown
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
@@ -155,7 +156,7 @@ class TableOwner(BudgetOwner):
         read_at = datetime.fromisoformat(record.get("read_at") or record["time"])
         return NoisyNumbers(numbers=record["answer"], read_at_s=int(read_at.timestamp()))
 
-    @rpc(RunAtData, ProgramOutput, concurrency=AT_ONCE)
+    @rpc(RunAtData, ProgramOutput, concurrency=STREAMING_CONCURRENCY)
     async def run_program(self, request: RunAtData, ctx: Context) -> ProgramOutput:
         """Run a WASI module on the table. A person must approve the program, and then its result."""
         async with self._admitted(ctx):

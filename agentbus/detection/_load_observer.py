@@ -204,7 +204,7 @@ class LoadObserver:
         monitors = monitors_of([me, *self._others], self._config.monitors, self._votes)
         self._monitors = monitors[me]
         self._watched = {node for node in self._others if me in monitors[node]}
-        self._watch.keep_heard(self._watched)
+        self._watch.retain_reporters(self._watched)
 
     # -- receiving -------------------------------------------------------------------------------------------------
 

@@ -27,7 +27,15 @@ from .._lowlevel.storage import get_confirmed
 from ..agents._handler_context import Context
 from ..approvals import question_of
 from ..conversations import Part
-from ..errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, PayloadTooLarge, TurnCancelled, said
+from ..errors import (
+    AgentBusError,
+    Conflict,
+    DeadlineExceeded,
+    HandlerFailed,
+    PayloadTooLarge,
+    TurnCancelled,
+    error_text,
+)
 from ..storage import Bucket, Delete, Entry, Put
 from ..storage.turns import TurnInterrupted, TurnNotFound
 from ._a2a_task import ENDED, LiveTask, final_status, status_of
@@ -314,7 +322,9 @@ class TaskManager:
             try:
                 await self._store_ended(key, task, status)
             except AgentBusError as failure:
-                self._ctx.log.warning("the end of an A2A task was not stored", task=task.head.id, error=said(failure))
+                self._ctx.log.warning(
+                    "the end of an A2A task was not stored", task=task.head.id, error=error_text(failure)
+                )
             finally:
                 self._live.pop(key, None)
                 task.set_status(status)

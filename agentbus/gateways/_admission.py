@@ -17,7 +17,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from .._web import BODY_LIMIT, error_response
 from ..collector import collect_all
-from ..errors import AgentBusError, Unauthorized, said
+from ..errors import AgentBusError, Unauthorized, error_text
 from ._calls import Caller
 from ._clients import ClientRegistry
 from ._endings import Ending
@@ -123,7 +123,7 @@ class Admission:
         try:
             client, user = await self._clients.find_user(token)
         except Unauthorized as error:
-            raise HTTPException(401, said(error), self._challenge(request, 'error="invalid_token"')) from None
+            raise HTTPException(401, error_text(error), self._challenge(request, 'error="invalid_token"')) from None
         if client is None:  # Status 401 would make the client sign in again, with the same result.
             raise HTTPException(403, "the token is valid, but matches no client. Ask the gateway's operator for access")
         return Caller(client, user)

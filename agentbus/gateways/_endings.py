@@ -20,7 +20,7 @@ from a2a import types as a2a
 from a2a.utils.errors import InternalError
 from starlette.responses import JSONResponse, Response
 
-from ..errors import AgentBusError, HandlerFailed, Refused, TurnCancelled, said
+from ..errors import AgentBusError, HandlerFailed, Refused, TurnCancelled, error_text
 
 FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
 """The errors of models that the chat API regards as ordinary ends of an answer."""
@@ -59,7 +59,9 @@ class Ending:
     @property
     def message(self) -> str:
         assert self.error is not None
-        text = said(self.error).encode(errors="replace").decode()  # It may quote a lone surrogate from the request.
+        text = (
+            error_text(self.error).encode(errors="replace").decode()
+        )  # It may quote a lone surrogate from the request.
         if self._cause in MODEL_SERVER_ERRORS:
             text = f"{self._cause}: {MODEL_SERVER_ERRORS[self._cause]}. The agent logs the details at the level info"
         if self.started and self.status >= 500:

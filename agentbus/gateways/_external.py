@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import httpx2
 
 from .._strings import clip
-from ..errors import ConfigurationError, said
+from ..errors import ConfigurationError, error_text
 
 CONNECT_S = 10.0
 LOGIN_S = 300.0
@@ -117,4 +117,4 @@ def cause_of(error: BaseException) -> str:
     """Describe an error of an SDK in one line. The MCP client wraps errors in exception groups."""
     while isinstance(error, BaseExceptionGroup):
         error = cast("BaseException", error.exceptions[0])  # pyright: ignore[reportUnknownMemberType]
-    return clip(f"{type(error).__name__}: {said(error)}".partition("\n")[0].removesuffix(": "), 1000)
+    return clip(f"{type(error).__name__}: {error_text(error)}".partition("\n")[0].removesuffix(": "), 1000)

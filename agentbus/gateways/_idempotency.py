@@ -23,7 +23,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .._web import error_response
-from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, said
+from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, error_text
 from ..storage import Bucket, Delete, Entry
 from ._endings import Ending
 from ._frontend import Frontend, caller_of
@@ -202,7 +202,7 @@ class _KeyedRequest:
             else:
                 await bucket.commit([Delete(self._key, ttl_s=LOST_S)])
         except AgentBusError as error:
-            self._frontend.ctx.log.warning("the response to an Idempotency-Key was not stored", error=said(error))
+            self._frontend.ctx.log.warning("the response to an Idempotency-Key was not stored", error=error_text(error))
 
     # -- a repetition --------------------------------------------------------------------------------------------------
 

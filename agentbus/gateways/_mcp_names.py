@@ -25,7 +25,7 @@ from mcp_types import Tool, ToolAnnotations
 
 from ..agents._handler_context import Context
 from ..conversations.tools._codec import NAME, ToolOffer
-from ..errors import AgentBusError, Conflict, said
+from ..errors import AgentBusError, Conflict, error_text
 from ._catalog import CatalogEntry
 from ._store import GatewayStore
 
@@ -102,7 +102,7 @@ class ToolNames:
             except (AgentBusError, TimeoutError) as error:
                 self._retry_at = self._ctx.now() + RETRY_S
                 self._ctx.log.warning(
-                    "cannot store the names of new MCP tools, so they end with a hash", error=said(error)
+                    "cannot store the names of new MCP tools, so they end with a hash", error=error_text(error)
                 )
 
     async def look_up(self, name: str) -> None:

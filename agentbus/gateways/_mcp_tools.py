@@ -27,8 +27,8 @@ from mcp.client.streamable_http import streamable_http_client
 from mcp.shared.exceptions import MCPError, SessionNotFoundError
 
 from .._backoff import backoff_s
-from .._lowlevel import AT_ONCE
 from .._lowlevel.decorators import check_approval
+from .._message_limits import STREAMING_CONCURRENCY
 from .._validation import check_duration
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, rpc
@@ -38,7 +38,7 @@ from ..conversations.tools._decorator import last_result, matches, replies_to
 from ..conversations.tools._function_tool import ToolTimeout, within
 from ..conversations.tools._result_formatting import FailureText, NotCalledText
 from ..conversations.tools._tool_call_approval import ApprovalRule, desk_for, wait_for
-from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, said
+from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, error_text
 from ._external import CONNECT_S, LOGIN_S, cause_of, checked_auth, checked_headers, checked_url
 from ._mcp_results import McpHttpClient, text_of_result
 
@@ -146,7 +146,7 @@ class McpTools(Agent):
                 self._limit.reschedule(0)
             await asyncio.wait([keeper])
 
-    @rpc(FindTools, FoundTools, concurrency=AT_ONCE)
+    @rpc(FindTools, FoundTools, concurrency=STREAMING_CONCURRENCY)
     async def find_tools(self, asked: FindTools, ctx: Context) -> FoundTools:
         """Returns the server's tools that match the search text."""
         if self._client is not None:
@@ -159,7 +159,7 @@ class McpTools(Agent):
             ]
         )
 
-    @rpc(CallTool, ToolResult, concurrency=AT_ONCE, join=last_result)
+    @rpc(CallTool, ToolResult, concurrency=STREAMING_CONCURRENCY, join=last_result)
     async def call_tool(self, call: CallTool, ctx: Context) -> AsyncIterator[ToolResult]:
         """Calls one of the server's tools."""
         if call.name not in self._tools:
@@ -183,7 +183,7 @@ class McpTools(Agent):
             if rule := self._rule(call.name, tool):
                 await wait_for(rule, call.name, arguments, ctx)
         except (AgentBusError, ValueError, RecursionError) as error:
-            return NotCalledText(f"{call.name} was not called: {said(error)}")
+            return NotCalledText(f"{call.name} was not called: {error_text(error)}")
         self._calls += 1
         try:
             return text_of_result(

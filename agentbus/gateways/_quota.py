@@ -34,7 +34,7 @@ from .._storage_defaults import FORGOTTEN_S
 from ..agents._handler_context import Context
 from ..conversations.sessions._codec import decode_head
 from ..conversations.sessions._open_and_list import KEEP_S, check_session, key_of
-from ..errors import AgentBusError, CheckpointInvalid, Conflict, StorageFull, said
+from ..errors import AgentBusError, CheckpointInvalid, Conflict, StorageFull, error_text
 from ..storage import Delete, Entry
 from ._clients import Client
 from ._store import GatewayStore
@@ -184,7 +184,9 @@ class Quotas:
                 await self._release_deleted_sessions(account)
             await self._exchange(account)
         except AgentBusError as error:
-            self._ctx.log.warning("cannot update the storage quota of a client", key=account.key, error=said(error))
+            self._ctx.log.warning(
+                "cannot update the storage quota of a client", key=account.key, error=error_text(error)
+            )
         finally:
             account.syncing = None
 

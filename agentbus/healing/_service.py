@@ -15,9 +15,10 @@ from typing import Any, ClassVar
 
 from agentbus._backoff import backoff_s
 
-from .._lowlevel import HUB, HealingHooks, Withdrawal, bus_of, full_name, node_local, site_of
+from .._lowlevel import HealingHooks, Withdrawal, bus_of, full_name, node_local, site_of
 from .._lowlevel.storage import DurableStreams, last_confirmed
 from .._peer_roles import fails_over, is_service
+from .._storage_defaults import HUB
 from .._subjects import Subjects, check_name, node_of
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
@@ -335,9 +336,9 @@ class Healer(Agent):
     # -- shared knowledge ------------------------------------------------------------------------------------------
 
     @on(StandingTold)
-    async def _hear_standing(self, told: StandingTold, ctx: Context) -> None:
-        if self._is_from(ctx, told.by, told.by_epoch):
-            await self._believe([from_belief(told.standing, ctx.now(), self.config.probation_max_s)], told.by, ctx)
+    async def _hear_standing(self, report: StandingTold, ctx: Context) -> None:
+        if self._is_from(ctx, report.by, report.by_epoch):
+            await self._believe([from_belief(report.standing, ctx.now(), self.config.probation_max_s)], report.by, ctx)
 
     async def _believe(self, beliefs: list[Belief | None], by: str, ctx: Context) -> None:
         if self._electorate is not None and not self._electorate.votes(node_of(by), ctx.sender_key or None):

@@ -11,8 +11,9 @@ from typing import Any, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from .._lowlevel import AT_ONCE, Handling, full_name
-from .._lowlevel.decorators import METER, LifecycleSpec, RpcSpec, add
+from .._lowlevel import Handling, full_name
+from .._lowlevel.decorators import METER, RpcSpec, add_final_start_hook
+from .._message_limits import STREAMING_CONCURRENCY
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_stop, rpc
 from ..agents._handler_context import Context
@@ -199,7 +200,7 @@ async def _start_selling(agent: Agent, ctx: Context) -> None:
     vars(agent)["__seller__"] = Seller(ctx, payments, await payments.payee(ctx))
 
 
-add(_start_selling, LifecycleSpec(name=_start_selling.__name__, when="start", last=True))
+add_final_start_hook(_start_selling)
 
 
 @on_stop
@@ -219,7 +220,7 @@ async def _recover_tabs(agent: Agent, ctx: Context) -> None:
     await _seller(agent).recover()
 
 
-@rpc(FindListings, HireListings, concurrency=AT_ONCE)
+@rpc(FindListings, HireListings, concurrency=STREAMING_CONCURRENCY)
 async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> HireListings:
     payee = _seller(agent).payee
     reply = HireListings(node=ctx.node, ledger=payee.ledger, account=payee.account)
@@ -238,7 +239,7 @@ async def _find_listings(agent: Agent, asked: FindListings, ctx: Context) -> Hir
     return reply
 
 
-@rpc(OpenTab, TabOpened, concurrency=AT_ONCE)
+@rpc(OpenTab, TabOpened, concurrency=STREAMING_CONCURRENCY)
 async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
     seller = _seller(agent)
     tariff = next((tariff for spec, tariff in _priced(agent) if spec.name == asked.behavior), None)
@@ -256,7 +257,7 @@ async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
     return await seller.open(ctx.sender, asked, tariff)
 
 
-@rpc(ConfirmTab, TabConfirmed, concurrency=AT_ONCE)
+@rpc(ConfirmTab, TabConfirmed, concurrency=STREAMING_CONCURRENCY)
 async def _confirm_tab(agent: Agent, asked: ConfirmTab, ctx: Context) -> TabConfirmed:
     return TabConfirmed(ended=await _seller(agent).confirm(ctx.sender, asked.update))
 

@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Any, TypeVar, cast
 
-from .._lowlevel import AT_ONCE, is_hosted
+from .._lowlevel import is_hosted
 from .._lowlevel.decorators import Rpc, written
+from .._message_limits import STREAMING_CONCURRENCY
 from .._validation import shown
 from ..agents._agent import Agent
 from ..agents._decorators import rpc
@@ -110,7 +111,7 @@ def _price_agent(agent: Agent, meter: PriceMeter, tariff: Tariff) -> Agent:
         name = refuse.__name__ = specs[AskModelOnce].name
         members |= {name: rpc(AskModelOnce, ModelPiece)(refuse), f"_turns_of_{name}": None}
         if Ask not in specs:
-            members["chat"] = rpc(Ask, Part, concurrency=AT_ONCE)(chat).with_meter(meter)
+            members["chat"] = rpc(Ask, Part, concurrency=STREAMING_CONCURRENCY)(chat).with_meter(meter)
     members |= {"description": kind.description, "__module__": kind.__module__, ONE_INSTANCE: True}
     agent.__class__ = type(kind.__name__, (kind,), members)  # pyright: ignore[reportAttributeAccessIssue]
     return agent

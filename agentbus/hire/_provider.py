@@ -7,7 +7,7 @@ import inspect
 from functools import partial
 from typing import ClassVar
 
-from .._lowlevel import AT_ONCE
+from .._message_limits import STREAMING_CONCURRENCY
 from .._validation import number
 from ..agents._agent import Agent
 from ..agents._decorators import rpc
@@ -89,7 +89,7 @@ class Provider(Agent):
         any_keyword = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
         return tuple(name for name in FEATURES if any_keyword or name in parameters)
 
-    @rpc(RunChunk, ChunkResult, concurrency=AT_ONCE)
+    @rpc(RunChunk, ChunkResult, concurrency=STREAMING_CONCURRENCY)
     @PriceMeter(lambda provider: provider._tariff, lambda provider: provider._features()).mark
     async def run_chunk(self, asked: RunChunk, ctx: Context) -> ChunkResult:
         """Run a WASI command module on one chunk of input."""

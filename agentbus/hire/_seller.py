@@ -23,7 +23,7 @@ from .._backoff import backoff_s
 from .._lowlevel import bus_of, full_name
 from .._lowlevel.frames import Inbound
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, Busy, UnknownTab, said
+from ..errors import AgentBusError, Busy, UnknownTab, error_text
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff
 from ._payments import ChannelPayments, Payments
@@ -306,7 +306,7 @@ class Seller:
             try:
                 latest = await self._payments.verify(self._ctx, tab.terms, tab.counted, reported)
             except AgentBusError as error:
-                self._ctx.log.warning("could not verify a payment", buyer=tab.terms.buyer, error=said(error))
+                self._ctx.log.warning("could not verify a payment", buyer=tab.terms.buyer, error=error_text(error))
                 return
             if latest.total > tab.counted.total:
                 tab.debtor.paid_s = self.now()
@@ -321,7 +321,7 @@ class Seller:
             try:
                 await self._payments.close(self._ctx, tab.terms, tab.counted)
             except AgentBusError as error:
-                self._ctx.log.error("could not close a tab", buyer=tab.terms.buyer, error=said(error))
+                self._ctx.log.error("could not close a tab", buyer=tab.terms.buyer, error=error_text(error))
 
     # -- ending tabs -----------------------------------------------------------------------------------------------
 

@@ -25,7 +25,7 @@ from typing import TypeVar, cast
 from urllib.parse import quote, unquote
 
 from .._strings import clip
-from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
+from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, error_text
 from ..transports._domains import storage_timeout_s
 from ..transports._interface import Inspecting, Job, StoredMessage
 from ..transports._stream_specs import MESSAGE_ID
@@ -107,7 +107,7 @@ async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: 
     store, subjects = port.bus.transport.store, port.bus.subjects
     # Drop the NATS headers. The dead-letter stream would act on them, such as on an id or an expected sequence.
     headers = {name: value for name, value in (job.headers or {}).items() if not name.lower().startswith("nats-")}
-    headers[DEAD_REASON] = clip(" ".join(f"{type(error).__name__}: {said(error)}".split())[:400])
+    headers[DEAD_REASON] = clip(" ".join(f"{type(error).__name__}: {error_text(error)}".split())[:400])
     headers[DEAD_BEHAVIOR] = behavior
     headers[DEAD_ATTEMPTS] = str(attempts)
     headers[DEAD_SEQUENCE] = str(job.sequence)

@@ -96,6 +96,12 @@ class Cause(NamedTuple):
     trace: str = ""
     tab: str = ""
 
+    @property
+    def payment(self) -> Payment | None:
+        """The budget that pays, with its owner filled in."""
+        budget = self.budget
+        return budget and budget._replace(owner=budget.owner or sender_of(self.first))
+
 
 NO_CAUSE = Cause()
 

@@ -21,21 +21,22 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from .._message_limits import MAX_MESSAGE_BYTES, MIN_BYTES_PER_S
 from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ..transports._interface import Job, JobView
 from ._inbound_message import Inbound, Listener
-from ._large_message_sender import MOST, SLOWEST, PayloadStore, check_size, unkept
+from ._large_message_sender import PayloadStore, check_size, unkept
 from ._pending_calls import CallRegistry
 from ._request_call import RequestCall
 from ._serialization import LARGE_TYPE, Frame, LargeMessage
 
-ROOM = 2 * MOST
+ROOM = 2 * MAX_MESSAGE_BYTES
 """The maximum bytes of payloads that are being fetched, or are fetched and wait for an earlier message."""
 AT_ONCE = 16
 """The maximum number of such payloads."""
 WAITING = 16384
 """The maximum number of frames that wait behind large messages."""
-WAITING_BYTES = MOST
+WAITING_BYTES = MAX_MESSAGE_BYTES
 """The maximum bytes of those frames."""
 LONGEST_S = 300.0
 """Seconds after which the transfer of a message without a deadline is abandoned."""
@@ -224,7 +225,7 @@ class LargeMessageReceiver:
     async def _end_call(self, call: RequestCall, source: str, payload: bytes) -> None:
         try:
             reference = read_large(payload)
-            call.allow(reference.size / SLOWEST)
+            call.allow(reference.size / MIN_BYTES_PER_S)
             whole = await self.fetch(reference)
         except AgentBusError as error:
             call.missed(source, error)
@@ -317,7 +318,7 @@ def _completed(inbound: Inbound, reference: LargeMessage, payload: bytes, job: J
 
 
 def read_large(payload: bytes) -> LargeMessage:
-    """Parse a reference. Raises `SchemaMismatch`, or `PayloadTooLarge` if the payload exceeds `MOST`."""
+    """Parse a reference. Raises `SchemaMismatch`, or `PayloadTooLarge` if the payload exceeds `MAX_MESSAGE_BYTES`."""
     try:
         reference = LargeMessage.FromString(payload)
     except DecodeError as error:

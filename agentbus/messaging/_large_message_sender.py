@@ -13,14 +13,9 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Protocol
 
+from .._message_limits import MAX_MESSAGE_BYTES
 from ..errors import ContentFailed, PayloadTooLarge
 from ._serialization import LargeMessage
-
-MOST = 64 << 20
-"""The maximum bytes of a message. That much fits into a default mailbox, and protobuf parses it well."""
-SLOWEST = 1 << 20
-"""The assumed minimum transfer rate in bytes per second. It extends the deadline of requests whose time in a queue does
-not count."""
 
 
 class PayloadStore(Protocol):
@@ -103,8 +98,8 @@ def unkept(error: Exception) -> ContentFailed:
 
 def check_size(kind: str, size: int) -> None:
     """Raise `PayloadTooLarge` if `size` exceeds the limit for large messages."""
-    if size > MOST:
+    if size > MAX_MESSAGE_BYTES:
         raise PayloadTooLarge(
-            f"{kind} of {size} bytes exceeds the limit of {MOST}. Store the data with `content.put`, and send "
-            "its address in a field of type `agentbus.content.Blob`."
+            f"{kind} of {size} bytes exceeds the limit of {MAX_MESSAGE_BYTES}. Store the data with `content.put`, "
+            "and send its address in a field of type `agentbus.content.Blob`."
         )

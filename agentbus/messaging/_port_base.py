@@ -26,6 +26,7 @@ from ._deadline_queue import DeadlineQueue
 from ._frames import Head
 from ._serialization import (
     Cause,
+    Pace,
     RequestOptions,
     cause_bytes,
     full_name,
@@ -103,6 +104,10 @@ class PortBase:
     def notify(self, subject: str, message: Message, nobody: Callable[[], None]) -> None:
         """Send a one-way message in a frame of its own. Call `nobody` if the broker reports no subscriber."""
         self.put_alone(subject, message, 0, "", nobody)
+
+    def probe(self, node: str, epoch: int, nobody: Callable[[], None]) -> None:
+        """Call `nobody` if the broker reports that a run of a node has no subscription. Raises `NotConnected`."""
+        self.notify(self.bus.inbox_of(node, epoch), Pace(), nobody)
 
     def _begin(self, lane: MessageBatch, payload: bytes, cause: Cause | str) -> bool:
         """Put the first message into a batch.

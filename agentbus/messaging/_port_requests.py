@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message
 
+from .._message_limits import MIN_BYTES_PER_S
 from ..errors import (
     AgentBusError,
     Busy,
@@ -22,7 +23,7 @@ from ..errors import (
 from ._batching import MessageBatch
 from ._gather_call import NamedCall
 from ._inbound_message import ANSWER
-from ._large_message_sender import SLOWEST, LargeMessageSender, check_size
+from ._large_message_sender import LargeMessageSender, check_size
 from ._pending_calls import LOOK_S, GatherCall, Replies, RequestCall, parse_reply
 from ._port_base import PortBase, warn_of_default_package, with_room
 from ._serialization import (
@@ -354,7 +355,7 @@ class RequestPort(PortBase):
                 raise
             check_size(lane.type_name, len(payload))
             call.note(self.bus.deadlines)  # the registry cannot do that, because the call is not open until it is sent
-            call.allow(len(payload) / SLOWEST)  # time to store the payload; the transfer gets as much again
+            call.allow(len(payload) / MIN_BYTES_PER_S)  # time to store the payload; the transfer gets as much again
             sending = self._ask_large(self.bus.departures, route, payload, call, timeout_s, cause)
             self.bus.departures.start(sending, f"{self.source}: ask {route.what}")
             return
@@ -383,7 +384,7 @@ class RequestPort(PortBase):
             if lane.asking is None or not lane.asking.queue_ms:
                 timeout_s = max(0.001, timeout_s - (self.bus.loop.time() - began_s))
             way = self.route(lane.subject, large, route.reply, lane.hops, alone=True, to=route.to, asking=lane.asking)
-            call.allow(len(payload) / SLOWEST)
+            call.allow(len(payload) / MIN_BYTES_PER_S)
             self.ask(way, large, call, timeout_s, cause)
         except AgentBusError as error:
             call.fail(error)

@@ -21,17 +21,16 @@ from itertools import islice
 from traceback import StackSummary, walk_tb
 from typing import Any, cast
 
-from .._storage_defaults import REPLICAS, default
+from .._storage_defaults import HISTORY_S, REPLICAS, default
 from .._subjects import worker_name, worker_number
-from ..errors import AgentBusError, said
-from ..transports._interface import Consumption, RestrictedTransport, Transport
-from ..transports._stream_specs import StoredMessage, StreamLimits, StreamSpec
+from ..errors import AgentBusError, StorageFailed, error_text
+from ..transports._interface import Consumption, Inspecting, RestrictedTransport, Transport
+from ..transports._stream_specs import StoredMessage, StreamLimits, StreamSpec, StreamState
 from ._bus import Bus
 from ._site_placement import locate, site_of
 from ._site_streams import placed_history
 
 HISTORY_BYTES = 32 << 20
-HISTORY_S = 86400.0
 TEXT_CHARACTERS = 1000
 STACK_CHARACTERS = 8000
 EQUAL_S = 1.0
@@ -135,6 +134,17 @@ async def follow_history(
     return await transport.follow(spec.name, spec.subjects, receive, after=after)
 
 
+async def history_state(transport: Transport, realm: str) -> StreamState:
+    """Return the state of the history stream, and create the stream if it is missing. Raises `StorageFailed`."""
+    assert isinstance(transport, Inspecting)
+    name = history_spec(realm).name
+    try:
+        return await transport.stream_state(name)
+    except StorageFailed:
+        await ensure_history(transport, realm)
+        return await transport.stream_state(name)
+
+
 def keep_private(error: BaseException) -> None:
     """Keep an error's text out of the history, because it may quote a conversation."""
     vars(error)[_PRIVATE] = True
@@ -147,7 +157,7 @@ def error_fields(error: BaseException) -> dict[str, Any]:
         chain.append(causes[0])
     private = _is_private(error)
     stack = "\nwhich caused:\n".join(f"{_stack(each, private)}{type(each).__name__}" for each in reversed(chain))
-    text = "" if private else said(error)[:TEXT_CHARACTERS]
+    text = "" if private else error_text(error)[:TEXT_CHARACTERS]
     return {"error_type": type(error).__name__[:200], "text": text, "stack": stack[-STACK_CHARACTERS:]}
 
 
@@ -218,12 +228,14 @@ class HistoryWriter:
         self._works = not isinstance(bus.transport, RestrictedTransport) or bus.transport.makes_streams
 
     def add(self, kind: str, **fields: Any) -> None:
-        """Queue an entry with these fields of `HistoryEntry`."""
+        """Queue an entry with these fields of `HistoryEntry`. A long text is truncated."""
         if self._closed:
             return
         if len(self._queue) >= MAX_QUEUED:
             del self._queue[self._queue[0][0] == "started"]
         body = {"epoch": self._bus.epoch} | {name: value for name, value in fields.items() if value}
+        if text := fields.get("text"):
+            body["text"] = text[:TEXT_CHARACTERS]
         if self._bus.name != self._bus.node:
             body["worker"] = worker_number(self._bus.name)
         self._queue.append((kind, json.dumps(body, default=str).encode()))

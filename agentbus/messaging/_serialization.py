@@ -24,8 +24,8 @@ from ..errors import (
     HandlerFailed,
     SchemaMismatch,
     TurnCancelled,
+    error_text,
     revive,
-    said,
 )
 from ..wire.v1.durable_pb2 import ReturnedEvent
 from ..wire.v1.failure_pb2 import AgentFailed, Failure
@@ -164,7 +164,7 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         name, text = error.error_type, error.text
     else:
         kind = _nearest(error, TRAVELLING, "HandlerFailed")
-        name, text = _nearest(error, FINER, type(error).__name__), said(error)
+        name, text = _nearest(error, FINER, type(error).__name__), error_text(error)
     failure = Failure(kind=kind, text=clip(text, limit), error_type=clip(name, min(200, limit)))
     retryable = isinstance(error, AgentBusError) and bool(error.retryable)
     if retryable is not revive(kind, "", failure.error_type).retryable:  # an error class of the application
@@ -214,7 +214,9 @@ def to_json(message: Message) -> bytes:
         message.SerializeToString()  # JSON would silently omit a missing required field
         return json_format.MessageToJson(message, indent=None).encode()
     except (json_format.Error, EncodeError, ValueError, TypeError) as error:
-        raise SchemaMismatch(f"{full_name(message)} cannot be represented in JSON: {clip(said(error), 300)}") from None
+        raise SchemaMismatch(
+            f"{full_name(message)} cannot be represented in JSON: {clip(error_text(error), 300)}"
+        ) from None
 
 
 def serialize(message: Message) -> bytes:

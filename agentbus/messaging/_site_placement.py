@@ -18,12 +18,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakKeyDictionary
 
+from .._storage_defaults import HUB
 from ..errors import Unauthorized
 from ..transports._domains import DomainTransport
 from ..transports._interface import Transport
 
-HUB = "hub"
-"""The domain of a hub that `agentbus site init` has configured."""
 HUB_KEY = "agentbus-hub"
 """The key of the hub's domain in the metadata of an outbox."""
 SITES_KEY = "agentbus-sites"

@@ -14,10 +14,11 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from .._storage_defaults import HUB
 from .._subjects import check_name
 from ..errors import ConfigurationError
 from ..transports._stream_specs import StreamLimits
-from ._site_placement import HUB, uplink_denies
+from ._site_placement import uplink_denies
 
 ALONE_S = 86400
 """The default time in seconds for which a site's identities stay valid without the uplink."""

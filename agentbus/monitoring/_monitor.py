@@ -134,7 +134,7 @@ class Monitor(NodeExtension):
 
     def agent_running(self, cell: AgentRunner) -> None:
         """Starts timing an agent's handlers. The node calls this."""
-        self._collector.time_handlers(cell)
+        cell.time_handlers()
 
     def agent_removed(self, cell: AgentRunner) -> None:
         """Keeps the counters of a removed agent in the totals for the agent's class. The node calls this."""

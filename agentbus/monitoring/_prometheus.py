@@ -11,14 +11,14 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate
+from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from .._lowlevel import default_name
-from .._lowlevel.telemetry import TIME_BOUNDS_S, TURNS_OF, DurableWorker, TimeHistogram
+from .._lowlevel.telemetry import TimeHistogram
 from .._subjects import node_of
 from .._version import __version__
 
@@ -123,9 +123,8 @@ class _AgentSums:
         for name, group in models.items():
             samples[TOKENS, name, "input"] += _total(group, "input_tokens")
             samples[TOKENS, name, "output"] += _total(group, "output_tokens")
-        for name, workers in _by_name(cell.workers for cell in cells).items():
-            if timed := [worker.times for worker in workers if worker.times is not None]:
-                self.times[name.removeprefix(TURNS_OF)].merge(*timed)
+        for name, histograms in _by_name(cell.handler_times for cell in cells).items():
+            self.times[name].merge(*histograms)
 
     def add_gauges(self, cells: Sequence[AgentRunner], *, by_name: bool) -> None:
         samples, workers = self.samples, [worker for cell in cells for worker in cell.workers.values()]
@@ -133,7 +132,7 @@ class _AgentSums:
             samples[AGENTS, state, ""] += count
         samples[QUEUED, "", ""] += _total(workers, "queued")
         # Agents with the same durable name report the same backlog.
-        consumers = {(each.durable, each.spec.type): each for each in workers if type(each) is DurableWorker}
+        consumers = {(each.durable, each.spec.type): each for cell in cells for each in cell.durable_workers}
         for worker in consumers.values():
             name = worker.durable if by_name else worker.on_spec.durable or ""
             samples[WAITING, name, ""] += worker.backlog.waiting
@@ -155,12 +154,6 @@ class NodeCollector:
         self._retired: defaultdict[str, _AgentSums] = defaultdict(_AgentSums)
         self._retired_unhandled = 0
 
-    def time_handlers(self, cell: AgentRunner) -> None:
-        """Give an agent's workers a histogram. The handler of a durable request is left out, as it only reads."""
-        for name, worker in cell.workers.items():
-            if worker.times is None and f"{TURNS_OF}{name}" not in cell.workers:
-                worker.times = TimeHistogram()
-
     def retire(self, cell: AgentRunner) -> None:
         """Keep the counters of an agent that is being removed."""
         self._retired[type(cell.agent).__name__].add_counters([cell])
@@ -171,7 +164,6 @@ class NodeCollector:
         yield from self._of_node()
         families: dict[_Family, CounterMetricFamily | GaugeMetricFamily] = {}
         histogram = HistogramMetricFamily(f"agentbus_{TIMES.name}", TIMES.help, labels=_label_names(TIMES))
-        bounds = [*map(str, TIME_BOUNDS_S), "+Inf"]
         for who, sums in self._sums().items():
             for (family, *labels), value in sums.samples.items():
                 if family not in families:
@@ -179,9 +171,8 @@ class NodeCollector:
                     families[family] = kind(f"agentbus_{family.name}", family.help, labels=_label_names(family))
                 families[family].add_metric([*who, *map(_encodable, labels)], value)
             for behavior, times in sums.times.items():
-                histogram.add_metric(
-                    [*who, behavior], [*zip(bounds, accumulate(times.counts), strict=True)], times.sum_s
-                )
+                buckets = [("+Inf" if bound_s == inf else str(bound_s), count) for bound_s, count in times.cumulative()]
+                histogram.add_metric([*who, behavior], buckets, times.sum_s)
         yield from families.values()
         yield histogram
 

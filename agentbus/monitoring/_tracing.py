@@ -24,7 +24,6 @@ from typing import Any, NamedTuple, cast
 from .._lowlevel import Handling
 from .._lowlevel.decorators import AgentView, BehaviorMiddleware, OnSpec, RpcSpec
 from .._lowlevel.frames import Inbound
-from .._lowlevel.telemetry import TURNS_OF
 from .._model_and_tool_metrics import CallTracing, MeteredCall, MeteredTurn
 from .._validation import shown
 from ..agents._handler_context import Context
@@ -43,7 +42,6 @@ except ImportError as error:
         "traces need the OpenTelemetry SDK. Run: pip install 'agentbus-network[monitoring]'"
     ) from error
 
-# pyright: reportPrivateUsage=false
 
 CONTENT_CHARACTERS = 16_384
 """Texts and arguments are cut to this length."""
@@ -140,7 +138,7 @@ class _SpanMiddleware(BehaviorMiddleware):
         host.port.bus.shared(CallTracing).tracer = self._call_span
         if isinstance(spec, OnSpec) and not spec.durable and not self._live_events:
             return None
-        return partial(self._wrap, spec.name.removeprefix(TURNS_OF))
+        return partial(self._wrap, spec.method_name)
 
     # -- handlers ------------------------------------------------------------------------------------------------------
 

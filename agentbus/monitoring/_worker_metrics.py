@@ -38,7 +38,7 @@ class WorkerMetrics(NodeExtension):
         self._node = None
 
     def agent_running(self, cell: AgentRunner) -> None:
-        self._collector.time_handlers(cell)
+        cell.time_handlers()
 
     def agent_removed(self, cell: AgentRunner) -> None:
         self._collector.retire(cell)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import accumulate
+from math import inf
 from typing import Protocol
 
-from ..errors import AgentBusError, ModelRefused, RequestFailed, Unauthorized, said
+from ..errors import AgentBusError, ModelRefused, RequestFailed, Unauthorized, error_text
 
 AT_ONCE = 1_000
 """The minimum number of agents that one poll may check."""
@@ -66,7 +68,7 @@ class Counters:
 
     def note_error(self, error: Exception) -> None:
         """Record the exception of a handler. The caller has counted its message as failed or refused."""
-        self.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+        self.last_error = f"{type(error).__name__}: {error_text(error)}"[:500]
         if isinstance(error, AgentBusError) and not isinstance(error, _ANSWERS):
             self.broken += 1
 
@@ -123,6 +125,10 @@ class TimeHistogram:
         """Count messages that took `took_s` together."""
         self.counts[bisect_left(TIME_BOUNDS_S, took_s / count)] += count
         self.sum_s += took_s
+
+    def cumulative(self) -> Iterator[tuple[float, int]]:
+        """Yield the upper bound of each bucket in seconds, and the number of times up to that bound."""
+        return zip((*TIME_BOUNDS_S, inf), accumulate(self.counts), strict=True)
 
     def merge(self, *others: TimeHistogram) -> None:
         """Add the counts of other histograms."""

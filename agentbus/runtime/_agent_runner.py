@@ -16,14 +16,16 @@ from contextlib import suppress
 from .._abandoned_tasks import let_go
 from ..agents._agent import Agent, mark_hosted, renew
 from ..agents._agent_and_node_views import NodeView
+from ..agents._behavior_specs import TURNS_OF
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
-from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
+from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, error_text
 from ..messaging._sending_port import Port
-from ..observability._counters import AgentStatistics, Counters
+from ..observability._counters import AgentStatistics, Counters, TimeHistogram
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
 from ._background_tasks import BackgroundTask, PeriodicTask
 from ._dispatcher import Dispatcher, WorkKind
+from ._durable_worker import DurableWorker
 from ._event_worker import EventWorker
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, settle
@@ -165,7 +167,7 @@ class AgentRunner(AgentHost):
                 decision = decide(policy, self._restarts, error, now, resumable=False)
                 self._node.reporting.behavior_failed(self.name, step, error, type(decision).__name__.lower())
                 if not isinstance(decision, Restart):
-                    text = f"agent {self.name!r} could not start: {type(error).__name__}: {said(error)}"
+                    text = f"agent {self.name!r} could not start: {type(error).__name__}: {error_text(error)}"
                     escalate = isinstance(decision, Escalate)
                     self._give_up(AgentStopped(text), escalate=escalate, tell=escalate or not first)
                     raise AgentStopped(text) from error
@@ -274,7 +276,7 @@ class AgentRunner(AgentHost):
         pause_s = max(pause_s, LEAST_PAUSE_S) if before else pause_s
         self._node.reporting.behavior_failed(self.name, companion.name, error, "resume")
         self.log.warning(
-            "a lifespan failed and will be restarted", behavior=companion.name, error=said(error), in_s=pause_s
+            "a lifespan failed and will be restarted", behavior=companion.name, error=error_text(error), in_s=pause_s
         )
         return pause_s
 
@@ -291,7 +293,7 @@ class AgentRunner(AgentHost):
             return
         text = (
             f"agent {self.name!r} failed more than {self._policy.max_restarts} times in {self._policy.within_s:g} s, "
-            f"last with {type(error).__name__}: {said(error)}"
+            f"last with {type(error).__name__}: {error_text(error)}"
         )
         self._give_up(AgentStopped(text), escalate=isinstance(decision, Escalate))
 
@@ -465,3 +467,20 @@ class AgentRunner(AgentHost):
     def statistics(self) -> AgentStatistics:
         """Returns a snapshot of the agent's counters."""
         return snapshot(self, self.restart_count, self.ticks)
+
+    def time_handlers(self) -> None:
+        """Starts recording the times of the handlers. The handler of a durable request only reads, and is left out."""
+        for name, worker in self.workers.items():
+            if worker.times is None and f"{TURNS_OF}{name}" not in self.workers:
+                worker.times = TimeHistogram()
+
+    @property
+    def handler_times(self) -> dict[str, TimeHistogram]:
+        """The times that were recorded since `time_handlers`, by the name of the method."""
+        workers = self.workers.items()
+        return {name.removeprefix(TURNS_OF): worker.times for name, worker in workers if worker.times is not None}
+
+    @property
+    def durable_workers(self) -> list[DurableWorker]:
+        """The workers that share a durable consumer with other agents of the same durable name."""
+        return [worker for worker in self.workers.values() if type(worker) is DurableWorker]

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Protocol
 
+from ..agents._behavior_specs import TURNS_OF
 from ..messaging._bus import Bus
 from ..observability._counters import AgentStatistics, Backlog, Counters
 from ._agent_view import AgentHost
-from ._durable_worker import TURNS_OF, DurableWorker
+from ._durable_worker import DurableWorker
 
 
 class StatisticsSource(Protocol):

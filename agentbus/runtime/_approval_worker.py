@@ -20,7 +20,7 @@ from ..agents._behavior_specs import RpcSpec
 from ..agents._middleware import Handler
 from ..approvals import Question, Settle, asks_for
 from ..bidding._job_records import JobRecords
-from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
+from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, error_text
 from ..messaging._accepted_request_tracking import Accepted
 from ..messaging._inbound_message import Inbound
 from ..messaging._port_replies import send_note
@@ -108,10 +108,12 @@ class ApprovalWorker(RequestWorker):
             self._held.discard(held)
             self._refuse(inbound, error)
         except Exception as error:  # the approvals agent failed, so the request is not approved
-            self.host.dropped(self.spec.name, 1, f"its approvals agent raised {type(error).__name__}: {said(error)}")
+            self.host.dropped(
+                self.spec.name, 1, f"its approvals agent raised {type(error).__name__}: {error_text(error)}"
+            )
             if held in self._held:
                 self._held.discard(held)
-                self._refuse(inbound, HandlerFailed(said(error), error_type=type(error).__name__))
+                self._refuse(inbound, HandlerFailed(error_text(error), error_type=type(error).__name__))
 
     def _asks_for(self, message: Message) -> bool:
         """Whether this request needs approval."""

@@ -11,7 +11,7 @@ from functools import partial
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import EverySpec
 from ..agents._handler_context import Context
-from ..errors import said
+from ..errors import error_text
 from ..observability._counters import Counters
 from ._contextvar_isolation import CleanContexts
 from ._mistake_warnings import MistakeWarnings, tick_limit_s
@@ -147,7 +147,7 @@ class PeriodicTask:
                 counters.handled += 1
             except Exception as error:
                 counters.failed += 1
-                counters.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+                counters.last_error = f"{type(error).__name__}: {error_text(error)}"[:500]
                 host.failed(spec.name, error)
             finally:
                 counters.busy_s += loop.time() - began

@@ -28,8 +28,9 @@ from functools import partial
 from typing import Any, TypeVar
 
 from .._backoff import backoff_s
+from .._message_limits import MIN_BYTES_PER_S
 from ..agents._agent_and_node_views import AgentView
-from ..agents._behavior_specs import OnSpec
+from ..agents._behavior_specs import TURNS_OF, OnSpec
 from ..agents._handler_context import Context
 from ..agents._middleware import Handler
 from ..errors import (
@@ -46,7 +47,6 @@ from ..messaging._dead_letters import bury
 from ..messaging._delivery_attempt_store import AttemptStore
 from ..messaging._inbound_message import Inbound
 from ..messaging._large_message_receiver import LargeJob
-from ..messaging._large_message_sender import SLOWEST
 from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
@@ -60,8 +60,6 @@ from ._unsaved_events import PositionedEvents, UnsavedEvents
 
 T = TypeVar("T")
 
-TURNS_OF = "_turns_of_"
-"""The prefix of the inner behavior that runs the durable turns of a method."""
 MAX_IN_FLIGHT = 256
 """The largest number of waiting or running events in a worker, even if its mailbox is larger."""
 TRANSFER_S = 5.0
@@ -501,7 +499,7 @@ class DurableWorker(BehaviorWorker):
         behavior = f"{self.host.name}.{self.spec.name}"
         try:
             size = len(job.content) if isinstance(job, LargeJob) else 0
-            async with asyncio.timeout(TRANSFER_S + size / SLOWEST):
+            async with asyncio.timeout(TRANSFER_S + size / MIN_BYTES_PER_S):
                 await bury(self.host.port, job, consumer=self._consumer, behavior=behavior, attempts=begun, error=error)
         except asyncio.CancelledError:
             self._retry(job, 0.0)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from .._strings import clip
-from ..errors import AgentBusError, said
+from ..errors import AgentBusError, error_text
 from ..messaging._realm_event_history import HistoryWriter
 from ..messaging._serialization import AgentFailed
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
@@ -58,7 +58,7 @@ class FailureReporter:
         count = self._reports.due((f"failed: {type(error).__name__}", agent, behavior), always=decided)
         if not count:
             return
-        text = f"{type(error).__name__}: {said(error)}"
+        text = f"{type(error).__name__}: {error_text(error)}"
         log = self._log.bind(agent=agent, behavior=behavior, decision=decision, count=count, error=text)
         if isinstance(error, AgentBusError):
             log.info("behavior declined")
@@ -70,7 +70,7 @@ class FailureReporter:
                 node=self._node,
                 behavior=behavior,
                 error_type=type(error).__name__,
-                text=clip(said(error), 500),
+                text=clip(error_text(error), 500),
                 count=count,
                 decision=decision,
             )
@@ -116,7 +116,7 @@ class FailureReporter:
 
     def lost(self, subject: str, count: int, error: AgentBusError) -> None:
         """Logs that messages above the broker's size limit could not be fetched."""
-        self._count_loss(("lost", subject, ""), count, "large messages lost", subject=subject, error=said(error))
+        self._count_loss(("lost", subject, ""), count, "large messages lost", subject=subject, error=error_text(error))
 
     def _count_loss(self, key: Key, count: int, event: str, **values: object) -> None:
         """Logs a warning with a count. A count that the rate limit withholds is logged within a second."""

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
+from .._message_limits import MAX_MESSAGE_BYTES
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import RpcSpec
 from ..agents._handler_context import Context
@@ -25,7 +26,6 @@ from ..agents._middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ..messaging._accepted_request_tracking import BEAT_S, HandlerTask
 from ..messaging._inbound_message import Inbound
-from ..messaging._large_message_sender import MOST
 from ..messaging._reply_stream_reader import cost
 from ..messaging._serialization import LastPart, full_name, serialize
 from ._async_generator_cancellation import drive
@@ -293,7 +293,7 @@ class JoiningStreamWriter(ReplyStreamWriter):
 
     async def _say(self, part: Message) -> None:
         bus, frame = self.host.port.bus, self.inbound.frame
-        most = bus.transport.max_payload if self.inbound.foreign or bus.departures is None else MOST
+        most = bus.transport.max_payload if self.inbound.foreign or bus.departures is None else MAX_MESSAGE_BYTES
         self._size += max(most // JOINED, part.ByteSize())
         if self._size > most:
             raise PayloadTooLarge(

@@ -17,7 +17,7 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import RpcSpec
 from ..agents._handler_context import Context
 from ..agents._middleware import Handler
-from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, said
+from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, error_text
 from ..limits import Bucket
 from ..messaging._accepted_request_tracking import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
@@ -130,7 +130,9 @@ class RequestWorker(BehaviorWorker):
             raise
         except BaseException as raised:
             error = (
-                raised if isinstance(raised, Exception) else RuntimeError(f"{type(raised).__name__}: {said(raised)}")
+                raised
+                if isinstance(raised, Exception)
+                else RuntimeError(f"{type(raised).__name__}: {error_text(raised)}")
             )
             self._answer_error(inbound, index, error, parsed=message is not None)
             return None

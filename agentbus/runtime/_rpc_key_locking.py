@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from .. import _upward as upward
-from ..errors import AgentBusError, Busy, said
+from ..errors import AgentBusError, Busy, error_text
 from ..messaging._accepted_request_tracking import HandlerTask
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name
@@ -227,7 +227,7 @@ class RealmKeys(NodeKeys):
                 if wanted() and time() >= until_s:
                     await self._locks.let_others_in()
         except AgentBusError as error:
-            self._reject(self.turns.drain_line(key), f"the lock of its key is not available: {said(error)}")
+            self._reject(self.turns.drain_line(key), f"the lock of its key is not available: {error_text(error)}")
         del self._tasks[key]
         self.turns.unreserve(key)
 

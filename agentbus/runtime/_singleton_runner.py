@@ -19,7 +19,7 @@ from ..agents._agent import Agent, mark_hosted
 from ..agents._agent_and_node_views import NodeView
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
-from ..errors import AgentBusError, AgentStopped, Busy, ConfigurationError, said
+from ..errors import AgentBusError, AgentStopped, Busy, ConfigurationError, error_text
 from ..messaging._inbound_message import Inbound
 from ..messaging._sending_port import Port
 from ..messaging._serialization import STANDBY_TYPE, NotStarted, StandbyQuery
@@ -135,7 +135,7 @@ class SingletonRunner(AgentRunner):
             await self._resign()
 
     def _report_failed_start(self, error: Exception) -> None:
-        self.log.error("the singleton could not start", error=f"{type(error).__name__}: {said(error)}")
+        self.log.error("the singleton could not start", error=f"{type(error).__name__}: {error_text(error)}")
 
     async def _pause_before_retry(self, delay_s: float, error: Exception) -> None:
         if self._lifecycle is None:  # The first start must return or raise, so it keeps the lease.

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import TypeVar
 
-from ..errors import said
+from ..errors import error_text
 from ..observability._log_fields import HANDLED, HandledMessage
 
 C = TypeVar("C", bound=HandledMessage)
@@ -33,7 +33,7 @@ def failure_of(raised: BaseException) -> Exception | None:
             "the handler got a CancelledError because it awaited a task that was cancelled elsewhere"
         )
     else:
-        failure = RuntimeError(f"{type(raised).__name__}: {said(raised)}")
+        failure = RuntimeError(f"{type(raised).__name__}: {error_text(raised)}")
     failure.__cause__ = raised
     return failure
 

@@ -9,6 +9,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Backoff, Context, Delivery, Node, StreamLimits, Supervision, on, on_start
+from agentbus._message_limits import MAX_MESSAGE_BYTES
 from agentbus.errors import (
     Closed,
     NotConnected,
@@ -19,7 +20,6 @@ from agentbus.errors import (
     SubjectError,
 )
 from agentbus.messaging._durable_streams import DEAD_ATTEMPTS, DEAD_BEHAVIOR, DEAD_REASON, DEAD_SEQUENCE
-from agentbus.messaging._large_message_sender import MOST
 from agentbus.testing import Simulation
 from agentbus.transports._interface import ConsumerSpec, Job
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
@@ -396,7 +396,7 @@ async def test_publishing_fails_as_it_should() -> None:
     broker = MemoryBroker(max_payload=2000)
     async with Node(transport=MemoryTransport(broker)) as node:
         with pytest.raises(PayloadTooLarge):
-            await node.publish(say("x" * MOST), durable=True)
+            await node.publish(say("x" * MAX_MESSAGE_BYTES), durable=True)
         with pytest.raises(SubjectError):
             await node.publish(say("x"), topic="a b", durable=True)
         await node.publish(say("x"), durable=True)

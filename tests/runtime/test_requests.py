@@ -13,6 +13,7 @@ from google.protobuf.struct_pb2 import Value
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
 from agentbus import Agent, Context, Node, rpc
+from agentbus._message_limits import MAX_MESSAGE_BYTES
 from agentbus.errors import (
     Busy,
     ConfigurationError,
@@ -25,7 +26,6 @@ from agentbus.errors import (
     SubjectError,
     TooFewReplies,
 )
-from agentbus.messaging._large_message_sender import MOST
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.wire import wire
@@ -168,11 +168,14 @@ async def test_a_reply_that_is_too_large_is_told_to_who_asked(tmp_path: Path) ->
     class Verbose(Agent):
         @rpc(TargetRequest, BytesValue)
         async def tell(self, request: TargetRequest, ctx: Context) -> BytesValue:
-            return BytesValue(value=bytes(MOST))
+            return BytesValue(value=bytes(MAX_MESSAGE_BYTES))
 
     broker = MemoryBroker(max_payload=5000)
     async with Node(transport=MemoryTransport(broker), agents=[Verbose()], content=tmp_path / "store") as node:
-        with pytest.raises(PayloadTooLarge, match=rf"BytesValue of {MOST + 5} bytes exceeds the limit of {MOST}"):
+        with pytest.raises(
+            PayloadTooLarge,
+            match=rf"BytesValue of {MAX_MESSAGE_BYTES + 5} bytes exceeds the limit of {MAX_MESSAGE_BYTES}",
+        ):
             await node.request(TargetRequest(), BytesValue, to="verbose", timeout_s=60.0)
 
 

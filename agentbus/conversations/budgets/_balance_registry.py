@@ -8,7 +8,7 @@ from functools import partial
 from itertools import count
 
 from ..._lowlevel import Bus, Handling, port_of, site_of
-from ..._lowlevel.frames import Cause, Payment, sender_of
+from ..._lowlevel.frames import Cause, Payment
 from ..._lowlevel.storage import get_confirmed
 from ..._storage_defaults import IMPOSSIBLE_SEQUENCE, default
 from ..._subjects import check_name
@@ -68,8 +68,7 @@ class Tills:
         """Return the balances that a call is charged to. Their order is fixed, so that calls cannot deadlock."""
         wanted: dict[tuple[str, Terms], LocalBalance] = {}
         cause = Handling(ctx).cause
-        if isinstance(cause, Cause) and cause.budget is not None:
-            payment = cause.budget._replace(owner=cause.budget.owner or sender_of(cause.first))
+        if isinstance(cause, Cause) and (payment := cause.payment) is not None:
             terms = await self._find(payment.owner, payment.name) if payment.owner else None
             if terms is not None:
                 place = _place(payment.owner, payment.name, terms, session, payment.turn or cause.first)

@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ..._lowlevel import Speaker, bus_of, port_of
-from ..._lowlevel.frames import Pace
 from ...errors import AgentBusError, Conflict
 from ._balance_registry import open_bucket
 from ._codec import decode, encode
@@ -82,13 +81,12 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
 async def _has_ended(speaker: Speaker, hold: Hold) -> bool:
     """Return whether a process has no subscription. Check repeatedly, because it may be reconnecting."""
     port = port_of(speaker)
-    inbox = port.bus.inbox_of(hold.node, hold.epoch)
     for look in range(LOOKS):
         if look:
             await asyncio.sleep(LOOK_S)
         nobody = asyncio.Event()
         try:
-            port.notify(inbox, Pace(), nobody.set)
+            port.probe(hold.node, hold.epoch, nobody.set)
             async with asyncio.timeout(LOOK_S):
                 await nobody.wait()
         except (AgentBusError, TimeoutError):

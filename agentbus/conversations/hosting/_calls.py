@@ -11,7 +11,7 @@ from ..._lowlevel import record_activity
 from ..._model_and_tool_metrics import model_call, tool_call
 from ..._strings import clip
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, said
+from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, error_text
 from .._budgeted_calls import UsageMeter
 from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage
 from .._wire_messages import Part
@@ -51,7 +51,7 @@ class TurnCosts:
         """Return the agentbus error for a framework's error if a model call has raised it."""
         if isinstance(error, AgentBusError) or not any(each in self.failures for each in causes(error)):
             return None
-        text = f"{type(error).__name__}: {clip(said(error), 2000)}"
+        text = f"{type(error).__name__}: {clip(error_text(error), 2000)}"
         kind = ENDINGS.get(type(error).__name__) or failure_type(status_of(error), getattr(error, "code", None), text)
         return kind(text)
 

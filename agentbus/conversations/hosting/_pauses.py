@@ -20,7 +20,7 @@ from typing import Any, Protocol, runtime_checkable
 from ..._lowlevel import Handling
 from ..._strings import clip
 from ...agents._handler_context import Context
-from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, said
+from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, error_text
 from .._wire_messages import Ask
 from ..sessions import Session
 from ..sessions._supplied_history import chat_digest
@@ -124,7 +124,7 @@ async def _decision(turn: HostedTurn, call: PausedCall) -> str:
     try:
         await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
     except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
-        return f"{call[0]} was not called: {clip(said(error), 2000)}"
+        return f"{call[0]} was not called: {clip(error_text(error), 2000)}"
     return ""
 
 

@@ -23,7 +23,7 @@ from ..._abandoned_tasks import let_go
 from ..._lowlevel.storage import TurnContext
 from ..._strings import clip
 from ...approvals import asks_for, question_of
-from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, said
+from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, error_text
 from ...storage.turns import step_in_pieces
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
@@ -127,8 +127,8 @@ class HostedTurn:
         except Exception as error:
             raise CheckpointInvalid(
                 f"the history of session {self.session!r} cannot be read ({type(error).__name__}: "
-                f"{clip(said(error), 300)}). It is unchanged. Use the version of the framework that stored it, use "
-                f"another session, or delete it with `agentbus session rm {self.ctx.me} SESSION`"
+                f"{clip(error_text(error), 300)}). It is unchanged. Use the version of the framework that stored it, "
+                f"use another session, or delete it with `agentbus session rm {self.ctx.me} SESSION`"
             ) from error
 
     async def save(self, messages: Sequence[StoredMessage], state: Any = None) -> None:
@@ -324,7 +324,7 @@ class HostedTurn:
             try:
                 return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
             except (AgentBusError, ValueError) as error:
-                text = f"{name} was not called: {clip(said(error), 2000)}"
+                text = f"{name} was not called: {clip(error_text(error), 2000)}"
                 if answers:
                     return text
                 raise Refused(text) from error

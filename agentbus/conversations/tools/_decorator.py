@@ -11,8 +11,8 @@ from functools import partial
 from types import FrameType
 from typing import Any, TypeVar, cast, overload
 
-from ..._lowlevel import AT_ONCE
 from ..._lowlevel.decorators import BRINGS, NEEDS, Rpc, check_approval
+from ..._message_limits import STREAMING_CONCURRENCY
 from ...agents._agent import Agent
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
@@ -167,7 +167,7 @@ def _mark(
     return cast("F", function)
 
 
-@rpc(FindTools, FoundTools, concurrency=AT_ONCE)
+@rpc(FindTools, FoundTools, concurrency=STREAMING_CONCURRENCY)
 async def find_tools(self: Agent, asked: FindTools, ctx: Context) -> FoundTools:
     """Return this agent's tools that match the search text."""
     about = f"{ctx.me} {self.description}"
@@ -180,7 +180,7 @@ def last_result(parts: Sequence[ToolResult]) -> ToolResult:
     return parts[-1]
 
 
-@rpc(CallTool, ToolResult, concurrency=AT_ONCE, join=last_result)
+@rpc(CallTool, ToolResult, concurrency=STREAMING_CONCURRENCY, join=last_result)
 async def call_tool(self: Agent, call: CallTool, ctx: Context) -> AsyncIterator[ToolResult]:
     """Calls one of this agent's tools for another agent."""
     found = next((tool for tool in tools_of(self) if tool.offer.name == call.name), None)

@@ -15,12 +15,20 @@ from ..._lowlevel.decorators import BRINGS
 from ..._model_and_tool_metrics import tool_call
 from ..._strings import clip
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, DefinitionError, said
+from ...errors import AgentBusError, DefinitionError, error_text
 from .._chat_types import ToolDefinition
 from ._approval_wait_notices import ToolTimer
 from ._argument_schema import WrongArguments
 from ._direct_call_approval import approved, is_async
-from ._result_formatting import FailureText, NotCalledText, cut, error_text, has_secrets, result_of, traceback_fields
+from ._result_formatting import (
+    FailureText,
+    NotCalledText,
+    cut,
+    has_secrets,
+    redacted_error,
+    result_of,
+    traceback_fields,
+)
 from ._tool_call_approval import discreet, wait_for
 from ._tool_spec import ToolSpec, described, marked
 
@@ -78,8 +86,8 @@ class FunctionTool:
             try:
                 await wait_for(approval, spec.offer.name, {**given, **left}, ctx)
             except (AgentBusError, ValueError) as error:
-                ctx.log.info("tool not approved", tool=spec.offer.name, error=error_text(error, secret=secret))
-                return NotCalledText(f"{spec.offer.name} was not called: {clip(said(error), 2000)}")
+                ctx.log.info("tool not approved", tool=spec.offer.name, error=redacted_error(error, secret=secret))
+                return NotCalledText(f"{spec.offer.name} was not called: {clip(error_text(error), 2000)}")
         if spec.arguments.context:
             given[spec.arguments.context] = ctx
         begin = partial(self.function, **given)
@@ -94,12 +102,12 @@ class FunctionTool:
             text = f"{spec.offer.name} gave no result within {spec.timeout_s:g} s. It may have done its work in part."
             return FailureText(text)
         except Exception as error:
-            log = ctx.log.bind(tool=spec.offer.name, error=error_text(error, secret=secret))
+            log = ctx.log.bind(tool=spec.offer.name, error=redacted_error(error, secret=secret))
             if isinstance(error, AgentBusError):
                 log.info("tool declined")
             else:
                 log.error("tool failed", **traceback_fields(error, secret=secret))
-            return FailureText(f"{spec.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
+            return FailureText(f"{spec.offer.name} failed: {type(error).__name__}: {clip(error_text(error), 1000)}")
 
 
 class ToolFailed(Exception):

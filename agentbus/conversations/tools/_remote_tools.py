@@ -13,7 +13,7 @@ from ..._model_and_tool_metrics import call_elsewhere, tool_call
 from ..._strings import clip
 from ..._subjects import check_name
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, SchemaMismatch, said
+from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, SchemaMismatch, error_text
 from ...runtime._node import Node
 from ...transports._interface import Transport
 from .._chat_types import ToolDefinition
@@ -89,7 +89,7 @@ class AgentTool:
             ) from None
         except AgentBusError as error:
             raise _NoResult(
-                f"{self.name} of agent {self.agent} failed: {type(error).__name__}: {clip(said(error), 1000)}"
+                f"{self.name} of agent {self.agent} failed: {type(error).__name__}: {clip(error_text(error), 1000)}"
             ) from error
 
 

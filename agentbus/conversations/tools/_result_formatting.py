@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from pydantic_core import to_json
 
 from ..._lowlevel import traced
-from ...errors import said
+from ...errors import error_text
 from .._chat_types import ToolDefinition
 
 SECRET = "(secret)"
@@ -78,9 +78,9 @@ def has_secrets(offer: ToolDefinition) -> bool:
     return "'writeOnly': True" in str(offer.schema)
 
 
-def error_text(error: BaseException, *, secret: bool) -> str:
+def redacted_error(error: BaseException, *, secret: bool) -> str:
     """An error's type and text for a log."""
-    return f"{type(error).__name__}: {SECRET if secret else said(error)}"
+    return f"{type(error).__name__}: {SECRET if secret else error_text(error)}"
 
 
 def traceback_fields(error: BaseException, *, secret: bool) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from ...approvals import ApprovalDesk, AwaitedApproval, KeepingDesk, Question, a
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ._approval_wait_notices import report_to, waiting
 from ._codec import ToolApproval
-from ._result_formatting import error_text, whole_text_of
+from ._result_formatting import redacted_error, whole_text_of
 
 MAX_BYTES = 256 * 1024
 """Maximum size of the arguments of a call that needs approval. They must be shown in full."""
@@ -177,6 +177,6 @@ def _quiet(when: Callable[[Any], object]) -> Callable[[Any], object]:
         try:
             return when(call)
         except Exception as error:
-            raise RuntimeError(error_text(error, secret=True)) from None
+            raise RuntimeError(redacted_error(error, secret=True)) from None
 
     return ask

@@ -142,7 +142,7 @@ class Watch:
                 self._new.append(key)
             history.last, history.at, history.fresh = value, now, True
 
-    def keep_heard(self, nodes: Container[str]) -> None:
+    def retain_reporters(self, nodes: Container[str]) -> None:
         """Expect reports only from these nodes from now on."""
         self._last_report_s = {who: at for who, at in self._last_report_s.items() if who.node in nodes}
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from ...agents._handler_context import Context
-from ...errors import AgentStopped, ConfigurationError, said
+from ...errors import AgentStopped, ConfigurationError, error_text
 from .._model import REFUSED, WRONG_SHAPE, Plan, Update
 from .._weight_serialization import Array, Vector, Weights, fault
 from ._shared_and_frozen_weights import GossipModel, check_size
@@ -62,7 +62,7 @@ class LocalTrainer:
             trained, new, changed = await ctx.work(self._fit, model, plan, takes_s=self._learner.takes_s)
         except Exception as error:
             self._failures += 1
-            text = f"{type(self._learner).__name__}.fit: {type(error).__name__}: {said(error)}"
+            text = f"{type(self._learner).__name__}.fit: {type(error).__name__}: {error_text(error)}"
             ctx.log.error("a learner could not train", round=number, why=text, exc_info=error)
             if self._failures >= TRIES:
                 raise AgentStopped(f"{text}: it has failed {TRIES} times in a row") from error

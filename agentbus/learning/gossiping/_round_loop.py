@@ -8,9 +8,9 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ..._lowlevel.frames import SLOWEST
+from ..._message_limits import MIN_BYTES_PER_S
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, AgentStopped, said
+from ...errors import AgentBusError, AgentStopped, error_text
 from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
 from .._weight_layout import ModelLayout
 from .._weight_serialization import Array, Vector
@@ -235,8 +235,8 @@ class RoundLoop:
         except AgentBusError as error:
             self.error = error
         except Exception as error:  # For example, a user's own graph has raised.
-            ctx.log.error("learning has failed", why=said(error), exc_info=error)
-            self.error = AgentStopped(f"learning has failed: {type(error).__name__}: {said(error)}")
+            ctx.log.error("learning has failed", why=error_text(error), exc_info=error)
+            self.error = AgentStopped(f"learning has failed: {type(error).__name__}: {error_text(error)}")
             self.error.__cause__ = error
         self._tell()
         if self.final is not None:  # Late neighbours may find no peer left to fetch the final model from.
@@ -263,7 +263,7 @@ class RoundLoop:
         if self.over:
             return
         trained = await self._training.train(before, number + 1, lambda: self.over, ctx)
-        patience_s = PATIENCE_S + 3.0 * (ctx.now() - began_s) + before.nbytes / SLOWEST
+        patience_s = PATIENCE_S + 3.0 * (ctx.now() - began_s) + before.nbytes / MIN_BYTES_PER_S
         model = trained.model
         if not self.over and (ahead := near.ahead(number + 1 + bool(number))) and await self._catch_up(ahead, ctx):
             change = shared.current(model) - shared.current(before)
@@ -287,7 +287,7 @@ class RoundLoop:
 
         Return False if no such learner sends its model.
         """
-        timeout_s = FETCH_S + self._shared.like.nbytes / SLOWEST
+        timeout_s = FETCH_S + self._shared.like.nbytes / MIN_BYTES_PER_S
         for name in ahead[:3]:
             query = LearnerStateQuery(run=self._run, model=True, round=self.number)
             try:

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from ..._lowlevel.frames import MOST
+from ..._message_limits import MAX_MESSAGE_BYTES
 from ...errors import ConfigurationError
 from .._model import WRONG_SHAPE
 from .._weight_layout import ArrayKind, ModelLayout, digest
@@ -117,7 +117,7 @@ def hash_array(array: Array) -> int:
 
 def check_size(vector: Vector, layout: ModelLayout) -> None:
     """Raise `ConfigurationError` if a vector does not fit into a message."""
-    if vector.nbytes + 3 * len(layout.frozen) > MOST - FRAME_BYTES:
+    if vector.nbytes + 3 * len(layout.frozen) > MAX_MESSAGE_BYTES - FRAME_BYTES:
         raise ConfigurationError(
             "The arrays that are not frozen have more than 64 MiB, which is the most that a message carries. "
             "Freeze more of the model, or use a Federation."

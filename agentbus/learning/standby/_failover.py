@@ -9,7 +9,7 @@ from itertools import count
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from ..._lowlevel.storage import CONFIG, LeaderElection, OutcomeUnknown, get_confirmed, open_election_bucket
+from ..._lowlevel.storage import LeaderElection, OutcomeUnknown, is_renewed, open_election_bucket
 from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, Unauthorized
 from ...storage import Bucket
@@ -281,13 +281,7 @@ class CoordinatorFailover:
 
     async def is_held(self) -> bool:
         """Return whether a coordinator is at work. A living coordinator renews its lease every second."""
-        first = await get_confirmed(self._bucket, self._lease)
-        for _ in range(round(RENEWALS * CONFIG.renew_s / RETRY_S)):
-            entry = first and await get_confirmed(self._bucket, self._lease)
-            if first is None or entry is None or entry.revision != first.revision:
-                return entry is not None
-            await asyncio.sleep(RETRY_S)
-        return False
+        return await is_renewed(self._bucket, self._lease, renewals=RENEWALS)
 
     # -- the privacy account and the frozen arrays -----------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..._inspection._problem_tracking import Problem
-from ..._lowlevel.telemetry import TEXT_CHARACTERS, HistoryWriter
+from ..._lowlevel.telemetry import HistoryWriter
 from ...errors import AgentBusError, ConfigurationError, Refused
 from ._network import NetworkFacts
 from ._pending import TIMEOUT_S
@@ -63,7 +63,7 @@ class PageActions:
 
     def _record(self, action: str, text: str, agent: str = "", **details: object) -> str:
         writer = self._facts.node.bus.shared(HistoryWriter)
-        writer.add("action", agent=agent, text=text[:TEXT_CHARACTERS], details={"action": action, **details})
+        writer.add("action", agent=agent, text=text, details={"action": action, **details})
         return text
 
     async def _letters(self, action: str, body: Body) -> str:

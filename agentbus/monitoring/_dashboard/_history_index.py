@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ..._lowlevel.telemetry import HISTORY_S, HistoryEntry
+from ..._lowlevel.telemetry import HistoryEntry
+from ..._storage_defaults import HISTORY_S
 
 K = TypeVar("K")
 V = TypeVar("V")

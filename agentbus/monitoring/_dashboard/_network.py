@@ -22,12 +22,12 @@ from ..._inspection._discovery import Service, StatisticsCensus, read_services
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
 from ..._lowlevel import full_name
-from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, ensure_history, follow_history, history_spec
+from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, follow_history, history_state
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
 from ...runtime._node import Node
-from ...transports._interface import Consumption, Headers, Inspecting, StoredMessage
+from ...transports._interface import Consumption, Headers, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures
 from ._history_index import QUIET_S, RECENT, HistoryIndex, put_newest
 from ._incidents import SHOWN_S, Incidents
@@ -285,10 +285,9 @@ class NetworkFacts:
             self.history.recent.clear()
             self._searches.clear()
         transport = self.node.transport
-        assert isinstance(transport, Inspecting)
         reading = await follow_history(transport, self.realm, self.history.add, after=self.history.sequence)
         try:
-            state = await transport.stream_state(history_spec(self.realm).name)
+            state = await history_state(transport, self.realm)
         except BaseException:
             reading.stop()
             raise
@@ -306,14 +305,8 @@ class NetworkFacts:
 
     async def _history_was_lost(self) -> bool:
         """Return whether the stream numbers its entries from 1 again, as it does when a broker loses its storage."""
-        transport, spec, seen = self.node.transport, history_spec(self.realm), self.history.sequence
-        assert isinstance(transport, Inspecting)
-        try:
-            state = await transport.stream_state(spec.name)
-        except StorageFailed:
-            await ensure_history(transport, self.realm)
-            state = await transport.stream_state(spec.name)
-        return state.last < seen
+        seen = self.history.sequence
+        return (await history_state(self.node.transport, self.realm)).last < seen
 
     async def search(self, key: object, wanted: Callable[[HistoryEntry], bool], limit: int) -> list[HistoryEntry]:
         """Return the newest `limit` entries that are `wanted`. Equal searches must have the same `key`."""

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from ..._inspection._problem_tracking import Problem
-from ..._lowlevel import HUB
 from ..._lowlevel.telemetry import HistoryEntry
+from ..._storage_defaults import HUB
 from ..._subjects import node_of, worker_name, worker_number
 from ._fleet import GAP_S, Fleet
 from ._history_index import QUIET_S, HistoryIndex, detail_text, started_agents

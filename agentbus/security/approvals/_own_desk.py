@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from ...agents._handler_context import Context
 from ...approvals import Question
-from ...errors import AgentBusError, Busy, Refused, said
+from ...errors import AgentBusError, Busy, Refused, error_text
 from ._codec import AnswerReply, AnswerRequest, WaitingReply, encode_decided
 from ._machine import PendingApprovals
 from ._model import Asked, Decided, Gone, Refusal
@@ -44,7 +44,7 @@ class OwnApprovalDesk:
                 if isinstance(effect, Decided) and not (decision := self._decisions[about.id]).done():
                     decision.set_result((effect, request))
         except AgentBusError as error:
-            return AnswerReply(node=ctx.node, here=True, error=type(error).__name__, text=said(error))
+            return AnswerReply(node=ctx.node, here=True, error=type(error).__name__, text=error_text(error))
         return AnswerReply(node=ctx.node, here=True)
 
     async def approve(self, question: Question, ctx: Context, record: Callable[..., Awaitable[object]]) -> None:

@@ -18,7 +18,7 @@ from hashlib import sha256
 from ..._storage_defaults import default
 from ...agents._handler_context import Context
 from ...approvals import Question
-from ...errors import AgentBusError, Conflict, said
+from ...errors import AgentBusError, Conflict, error_text
 from ...messaging._site_placement import site_of
 from ...storage import Bucket
 from ...storage._store_access import get_confirmed
@@ -151,7 +151,7 @@ class ApprovalStore:
     def _warn(self, error: AgentBusError) -> None:
         self._ctx.log.warning(
             "cannot store a pending approval; it will be lost if this node stops",
-            error=f"{type(error).__name__}: {said(error)}",
+            error=f"{type(error).__name__}: {error_text(error)}",
         )
 
 

@@ -14,7 +14,7 @@ from ...agents._decorators import every, on_start, on_stop, rpc
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
-from ...errors import AgentBusError, Busy, Refused, said
+from ...errors import AgentBusError, Busy, Refused, error_text
 from .._enrolment_signatures import Issuers
 from ._codec import AnswerReply, AnswerRequest, ApprovalDecided, WaitingReply, WaitingRequest, encode_decided
 from ._machine import ApprovalsConfig, PendingApprovals
@@ -251,8 +251,8 @@ class Approvals(Agent):
                     else:
                         await self._decided(effect, request, ctx)
         except AgentBusError as error:
-            ctx.log.warning("an answer does not count", error=f"{type(error).__name__}: {said(error)}")
-            reply.error, reply.text = type(error).__name__, said(error)
+            ctx.log.warning("an answer does not count", error=f"{type(error).__name__}: {error_text(error)}")
+            reply.error, reply.text = type(error).__name__, error_text(error)
         return reply
 
     # -- internal ------------------------------------------------------------------------------------------------------
@@ -330,6 +330,6 @@ class Approvals(Agent):
             try:
                 await ctx.publish(event, topic=event.approval, durable=self._durable)
             except AgentBusError as error:
-                ctx.log.warning("a decision could not be published", id=event.id, error=said(error))
+                ctx.log.warning("a decision could not be published", id=event.id, error=error_text(error))
                 self._unpublished.appendleft(event)
                 return

@@ -10,8 +10,9 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
+from ..._storage_defaults import HUB
 from ...errors import AgentBusError
-from ...messaging._site_placement import HUB, Placement, in_domain, locate
+from ...messaging._site_placement import Placement, in_domain, locate
 from ...messaging._site_server_config import site_limits
 from ...messaging._site_setup import set_up_streams
 from ...transports._domains import DomainTransport

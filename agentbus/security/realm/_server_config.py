@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...messaging._site_placement import HUB
+from ..._storage_defaults import HUB
 from ...messaging._site_server_config import PINGS, config_text, leaf_listener, server_name
 from ...transports.embedded._websocket_config import websocket
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from ...messaging._site_placement import HUB
+from ..._storage_defaults import HUB
 from ...messaging._site_server_config import server_name
 from ._permissions import Layout, Permissions, permissions
 

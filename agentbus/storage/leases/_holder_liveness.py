@@ -7,7 +7,6 @@ from math import inf
 
 from ...errors import AgentBusError
 from ...messaging._sending_port import Port
-from ...messaging._serialization import Pace
 from ...peers import PeerView
 from ._model import Holder
 
@@ -65,4 +64,4 @@ class HolderLiveness:
             self._nobody = self._holder == holder
 
         with suppress(AgentBusError):  # without a connection, nothing is known
-            self._port.notify(self._port.bus.inbox_of(holder.node, holder.epoch), Pace(), nobody)
+            self._port.probe(holder.node, holder.epoch, nobody)

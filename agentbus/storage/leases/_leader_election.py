@@ -39,6 +39,17 @@ async def open_election_bucket(node: Node | Context) -> Bucket:
     return await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES, site=hub)
 
 
+async def is_renewed(bucket: Bucket, key: str, *, renewals: int) -> bool:
+    """Return whether a leader renews a lease. The answer is False after this many missed renewals."""
+    first = await get_confirmed(bucket, key)
+    for _ in range(round(renewals * CONFIG.renew_s / RETRY_S)):
+        entry = first and await get_confirmed(bucket, key)
+        if first is None or entry is None or entry.revision != first.revision:
+            return entry is not None
+        await asyncio.sleep(RETRY_S)
+    return False
+
+
 class LeaderElection:
     """Waits for a lease, such as the lease of a federation's coordinator or of a clerk, and holds it until `end`.
 

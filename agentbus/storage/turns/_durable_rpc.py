@@ -17,17 +17,17 @@ from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
 
+from ..._message_limits import STREAMING_CONCURRENCY
 from ..._model_and_tool_metrics import turn_outcomes
 from ...agents._agent import Agent
 from ...agents._behavior_collection import Answer, Rpc, add
-from ...agents._behavior_specs import AT_ONCE, Backoff, OnSpec, RpcSpec
+from ...agents._behavior_specs import TURNS_OF, Backoff, OnSpec, RpcSpec
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, Unauthorized
 from ...messaging._port_replies import send_note
 from ...messaging._realm_event_history import keep_private
 from ...messaging._serialization import Signs, full_name
-from ...runtime._durable_worker import TURNS_OF
 from .._pending_write import REFUSALS
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn
 from ._journal_reader import BEGUN_S, JournalReader
@@ -175,14 +175,14 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
     return turns
 
 
-@rpc(CancelTurn, TurnCancelled, concurrency=AT_ONCE)
+@rpc(CancelTurn, TurnCancelled, concurrency=STREAMING_CONCURRENCY)
 async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancelled:
     journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
     await journal.cancel()
     return TurnCancelled()
 
 
-@rpc(WithdrawTurn, TurnCancelled, concurrency=AT_ONCE)
+@rpc(WithdrawTurn, TurnCancelled, concurrency=STREAMING_CONCURRENCY)
 async def _withdraw_turn(_: object, asked: WithdrawTurn, ctx: Context) -> TurnCancelled:
     if not asked.id.startswith(f"{ctx.sender}:{ctx.sender_epoch}:"):
         raise Unauthorized(f"{ctx.sender!r} did not request the turn {asked.id!r}. Only its caller can withdraw it.")
@@ -191,7 +191,7 @@ async def _withdraw_turn(_: object, asked: WithdrawTurn, ctx: Context) -> TurnCa
     return TurnCancelled()
 
 
-@rpc(JoinTurn, TurnJoined, concurrency=AT_ONCE)
+@rpc(JoinTurn, TurnJoined, concurrency=STREAMING_CONCURRENCY)
 async def _join_turn(agent: Agent, asked: JoinTurn, ctx: Context) -> TurnJoined:
     spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == asked.behavior), None)
     if spec is None or spec.join is None:

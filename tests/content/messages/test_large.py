@@ -10,12 +10,12 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 
 from agentbus import Agent, Context, HandlerFailed, Node, cooperative, lowest_bid, on, rpc
+from agentbus._message_limits import MAX_MESSAGE_BYTES
 from agentbus.content import _large_messages as carrying
 from agentbus.content._add import Addition, add
 from agentbus.content._large_messages import LargeMessageStore
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
-from agentbus.messaging._large_message_sender import MOST
 from agentbus.messaging._serialization import LargeMessage
 from tests.nats_server import NatsServer
 from tests.waiting import until
@@ -140,7 +140,7 @@ async def test_a_large_job_is_done_by_the_best_bidder(url: str, tmp_path: Path) 
 
 async def test_what_is_more_than_a_message_may_have_is_refused(url: str, tmp_path: Path) -> None:
     async with Node(url, agents=[Librarian()], content=tmp_path / "a") as node:
-        huge = BytesValue(value=bytes(MOST))
+        huge = BytesValue(value=bytes(MAX_MESSAGE_BYTES))
         with pytest.raises(PayloadTooLarge, match=r"content\.put"):
             await node.publish(huge)
         with pytest.raises(PayloadTooLarge, match=r"content\.put"):

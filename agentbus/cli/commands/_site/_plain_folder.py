@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from agentbus._file_operations import replace_file
+from agentbus._storage_defaults import HUB
 from agentbus._subjects import check_name
 from agentbus.errors import ConfigurationError
-from agentbus.messaging._site_placement import HUB, Placement
+from agentbus.messaging._site_placement import Placement
 from agentbus.messaging._site_server_config import (
     PINGS,
     config_text,
