@@ -29,6 +29,7 @@ from google.protobuf.message import Message
 
 from .. import _upward as upward
 from .._validation import signature_of
+from ..bidding._award_rules import from_fields
 from ..bidding._contract_net import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, error_text
 from ..limits import Rate
@@ -224,7 +225,7 @@ class PolicyState:
             return Decision(cost=cost, weight=weight, refusal=failed)
         if (value is not None or weight == 1) and (why := reluctance(cost, bid, weight, value)):
             return Decision(cost=cost, weight=weight, refusal=Refused(why))
-        return Decision(float(own), cost, weight, float(bid))
+        return from_fields(Decision, (float(own), cost, weight, float(bid), None))
 
 
 def reluctance(cost: float, bid: float, weight: float, value: float | None) -> str:

@@ -23,9 +23,15 @@ from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._send_argument_validation import check_team, is_number, rule_of
-from ._send_methods_base import Sender, check_time_left
+from ._send_methods_base import Sender, check_time_left, explain_deadline
 
 R = TypeVar("R", bound=Message)
+
+
+def _check_seconds(name: str, seconds: float | None) -> None:
+    if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
+        raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
+    check_duration(name, seconds or 0.0)
 
 
 class DelegationMixin(Sender):
@@ -133,19 +139,26 @@ class DelegationMixin(Sender):
                 offered.
         """
         port = self._port()
-        words: dict[str, Any] = {
-            "award": award,
-            "value": value,
-            "team": team,
-            "deadline_s": deadline_s,
-            "budget": budget,
-        }
-        words |= {"bid_window_s": bid_window_s, "patience_s": patience_s}
 
         def begin() -> Coroutine[Any, Any, Deal[R]]:
-            return self._in_own_time(full_name(job), self._delegation(job, result, **words).run)
+            delegation = self._delegation(
+                job,
+                result,
+                award=award,
+                value=value,
+                team=team,
+                deadline_s=deadline_s,
+                bid_window_s=bid_window_s,
+                patience_s=patience_s,
+                budget=budget,
+            )
+            return delegation.run()
 
-        return await (in_loop(port, begin) if is_elsewhere(port) else begin())
+        try:
+            return await (in_loop(port, begin) if is_elsewhere(port) else begin())
+        except DeadlineExceeded as error:
+            explain_deadline(error, self._remaining_s())
+            raise
 
     def _delegation(
         self,
@@ -164,7 +177,7 @@ class DelegationMixin(Sender):
         """Validates the arguments of `negotiate` and prepares the delegation. For a streamed result, `spoken` holds the
         idle timeout and the total timeout.
         """
-        full_name(job)  # raises DefinitionError
+        name = full_name(job)
         if not is_message_type(result):
             raise DefinitionError(f"delegate and negotiate take (message, ResultType), not {result!r} for the second")
         if value is not None:
@@ -175,21 +188,19 @@ class DelegationMixin(Sender):
         if spoken is not None and rule.winners != 1:
             raise ConfigurationError(f"stream: award={rule!r} has {rule.winners} winners, but a stream needs one.")
         check_team(team)
-        limited_s = None if is_number(patience_s) and patience_s == inf else patience_s
-        for name, seconds in (("bid_window_s", bid_window_s), ("patience_s", limited_s)):
-            if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
-                raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
-            check_duration(name, seconds or 0.0)
+        _check_seconds("bid_window_s", bid_window_s)
+        if patience_s is not None and not (is_number(patience_s) and patience_s == inf):
+            _check_seconds("patience_s", patience_s)
         timeout_s = self._timeout_s(deadline_s, "deadline_s")
-        check_time_left(full_name(job), self._remaining_s())
+        check_time_left(name, self._remaining_s())
         if timeout_s <= 0:
-            raise DeadlineExceeded(f"{full_name(job)}: deadline_s={timeout_s:g} leaves no time, so nothing was offered")
+            raise DeadlineExceeded(f"{name}: deadline_s={timeout_s:g} leaves no time, so nothing was offered")
         return Delegation(
             self._port(),
             job,
             result,
             rule,
-            Terms(value=value, team=team, second_price=rule.second_price),
+            Terms(value, team, rule.second_price),
             self._peers(),
             self._logger(),
             window_s=bid_window_s,

@@ -16,6 +16,10 @@ from typing import NamedTuple
 from .._validation import number, shown, whole
 from ..errors import ENDING, ConfigurationError, InvalidBid, error_text
 
+from_fields = tuple.__new__
+"""``from_fields(Bid, (bidder, bid, weight))`` creates a named tuple without its constructor, which is written in Python
+and takes three times as long. Each bid of a job needs seven named tuples."""
+
 
 class Bid(NamedTuple):
     """A bid for a job.
@@ -89,7 +93,7 @@ class AwardRule:
                 unranked[bid.bidder] = InvalidBid(text)
         scored.sort()
         if not self.second_price:
-            return [Ranked(bid, bid.bid) for _, _, bid in scored], unranked
+            return [from_fields(Ranked, (bid, bid.bid)) for _, _, bid in scored], unranked
         prices = [bid.bid for _, _, bid in scored[1:]]
         if scored:
             prices.append(scored[-1][2].bid if value is None else value)

@@ -10,7 +10,6 @@ is alive go to the inbox of its node. Bidders of earlier releases do not name th
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -65,7 +64,6 @@ from ._contract_net import (
     Lost,
     Nobody,
     Performed,
-    Proposed,
     Reject,
     Terms,
     Tick,
@@ -84,6 +82,10 @@ if TYPE_CHECKING:
     from ._award_rules import AwardRule, Ranked
 
 R = TypeVar("R", bound=Message)
+
+CALLS_PER_FRAME = 16
+"""The most calls for proposals that share a frame. If all open jobs travelled together, the buyer and the bidders would
+take turns, and each would be idle while the other works."""
 
 _AWARDED = ("to", "bid", "price", "within_s")
 _SET_ASIDE = ("bidder", "on", "reason")
@@ -211,7 +213,7 @@ class Delegation(RequestCall, Generic[R]):
         self._rejected: Reject | None = None
         self._closed: Callable[[], None] | None = None
         self._subcontracts: dict[str, tuple[PeerId, float]] = {}
-        self._todo: deque[Effect] = deque()
+        self._todo: list[Effect] = []
         self._busy = False
         self._bucket: Bucket | None = None
         self._when_s: float | None = None
@@ -220,8 +222,10 @@ class Delegation(RequestCall, Generic[R]):
         """Return the bidders that bidding waits for."""
         bus, known = self._port.bus, self._audience.expected()
         # The buyer's copies bid only for a job that it subcontracts.
-        own = key_of(self.buyer, bus.epoch) if self._terms.again else f"{self.buyer}@"
-        silent = [key for key in known if key.startswith(own)]
+        silent: list[str] = []
+        if (buyer := self._port.source) in self._audience.names:
+            own = key_of(buyer, bus.epoch) if self._terms.again else f"{buyer}@"
+            silent += (key for key in known if key.startswith(own))
         if bus.standings is not None:
             silent += filter(self._is_quarantined, known)
         return known.difference(silent) if silent else known
@@ -258,8 +262,10 @@ class Delegation(RequestCall, Generic[R]):
         try:
             message = call(serialize(self._job), self._terms, self._reply_name)
             route = port.route_of_calls(self._job, message, Award, hops)
-            self._tick_at(machine.next_deadline())
+            self._tick_at(self._next())
             port.ask(route, message, self, self.timeout_s, cause)
+            if len(route.lane.payloads) >= CALLS_PER_FRAME:
+                port.bus.end_turn()
             ended = await self._ended
             winners = tuple(map(self._winner, ended.winners))
             self._note_end(ended, winners)
@@ -387,17 +393,18 @@ class Delegation(RequestCall, Generic[R]):
 
     def happened(self, event: Event) -> None:
         """Pass an event to the state machine, and carry out the effects."""
-        machine, todo = self._machine, self._todo
-        effects = machine.handle(event, self._time())
-        if effects:
-            todo.extend(effects)
+        self._apply(self._machine.handle(event, self._time()))
+
+    def _apply(self, effects: list[Effect]) -> None:
+        todo = self._todo
+        todo += effects
         if todo and not self._busy:  # on re-entry, the outer call runs the new effects in order
             self._busy = True
             while todo:
-                self._carry_out(todo.popleft())
+                self._carry_out(todo.pop(0))
             self._busy = False
             self._tick_at(self._next())
-            if self._closed is not None and machine.phase != "bidding":
+            if self._closed is not None and self._machine.phase != "bidding":
                 self._closed()
                 self._closed = None
 
@@ -416,12 +423,13 @@ class Delegation(RequestCall, Generic[R]):
             self.happened(Declined(key, Refused(QUARANTINED)))
         elif kind == PROPOSAL:
             try:
-                bid, node = bid_of(key, payload)
+                bid, node = bid_of(source, payload)
             except DecodeError as error:
                 self.happened(Declined(key, SchemaMismatch(f"the bid can't be read: {error}")))
             else:
                 self._nodes.setdefault(key, node)
-                self.happened(Proposed(bid))
+                if effects := self._machine.propose(key, bid, self._time()):
+                    self._apply(effects)
         elif kind == FAILURE_TYPE:
             self.happened(Declined(key, as_error(payload)))
         else:
@@ -557,11 +565,9 @@ class Delegation(RequestCall, Generic[R]):
         self._award(sent.accepted)
 
     def _next(self) -> float | None:
-        """Return the time of the next wake-up."""
+        """Return the time of the next wake-up. Most jobs end before the first one, and thus need only one timer."""
         when_s = self._machine.next_deadline()
-        if when_s is None or not self._machine.doing:
-            return when_s
-        return min(when_s, self._time() + LOOK_S)
+        return None if when_s is None else min(when_s, self._time() + LOOK_S)
 
     # -- outgoing messages -----------------------------------------------------------------------------------------
 

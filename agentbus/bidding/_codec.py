@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
+from math import inf
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError, Message
@@ -19,8 +20,8 @@ from .._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._serialization import full_name
 from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
-from ._award_rules import Bid, Ranked
-from ._contract_net import Terms, invalid
+from ._award_rules import Bid, Ranked, from_fields
+from ._contract_net import Terms
 
 __all__ = [
     "AWARD",
@@ -99,7 +100,7 @@ def call_of(payload: bytes) -> DecodedCall:
         terms = _checked_terms(value, message.team, message.second_price, message.again)
     except (DecodeError, SubjectError) as error:
         return DecodedCall(b"", Terms(), broken=str(error))
-    return DecodedCall(message.job, terms, message.result, "", message.copies)
+    return from_fields(DecodedCall, (message.job, terms, message.result, "", message.copies))
 
 
 @lru_cache(maxsize=256)  # a buyer offers most jobs on the same terms
@@ -117,14 +118,14 @@ def rejection_of(payload: bytes) -> ClosedCall:
     except DecodeError:
         return ClosedCall(-1, None)
     price = message.price
-    has_valid_price = (price or message.HasField("price")) and not invalid("the price", price)
-    return ClosedCall(message.call, price if has_valid_price else None)
+    has_valid_price = 0.0 < price < inf or (price == 0.0 and message.HasField("price"))
+    return from_fields(ClosedCall, (message.call, price if has_valid_price else None))
 
 
 def bid_of(bidder: str, payload: bytes) -> tuple[Bid, str]:
     """Decode a bid and the bidder's node, which earlier releases leave empty. Raises `DecodeError`."""
     message = Proposal.FromString(payload)
-    return Bid(bidder, message.bid, message.weight), message.node
+    return from_fields(Bid, (bidder, message.bid, message.weight)), message.node
 
 
 def proposal(bid: float, weight: float, node: str = "") -> Proposal:

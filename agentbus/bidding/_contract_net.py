@@ -19,7 +19,6 @@ branches. R. G. Smith, "The Contract Net Protocol", IEEE Transactions on Compute
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection, KeysView, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -160,6 +159,9 @@ class Ended:
 
 Effect = Accept | Reject | Cancel | Ended
 
+Candidate = tuple[str, Bid, float]
+"""A bidder, its bid as the award rule saw it, and the price that the rule set."""
+
 
 def invalid(what: str, number: object, most: float | None = None, whose: str = "") -> InvalidBid | None:
     """Return an error unless the number is finite, at least 0 and at most `most`."""
@@ -226,8 +228,8 @@ class Negotiation:
         self._patience_s = patience_s
         self._proposers: dict[str, None] = {}
         self._twice: set[str] = set()
-        self._bids: list[Bid] = []
-        self._next: deque[tuple[Bid, float]] = deque()
+        self._bids: dict[str, Bid] = {}
+        self._next: list[Candidate] = []
         self._accepted: dict[str, Ranked] = {}
         self._until: dict[str, float] = {}
         self._done: list[str] = []
@@ -262,7 +264,7 @@ class Negotiation:
             return []
         match event:
             case Proposed():
-                return self._proposed(event.bid, now)
+                return self._proposed(event.bid.bidder, event.bid, now)
             case Declined(bidder, why):
                 return self._answers(bidder, why, now)
             case Performed(bidder):
@@ -296,28 +298,26 @@ class Negotiation:
         return bidder
 
     def _by_name(self, errors: Mapping[str, AgentBusError]) -> dict[str, AgentBusError]:
-        return {self._name(bidder): error for bidder, error in errors.items()}
+        return {self._name(bidder): error for bidder, error in errors.items()} if errors else {}
 
-    def _ranking(self) -> tuple[Sequence[tuple[Bid, float]], Mapping[str, AgentBusError]]:
-        """Return the bids with their prices, best first, and an error for each bid that is left out."""
-        return self._rule.rank(self._bids, self._value)
+    def _ranking(self) -> tuple[list[Candidate], Mapping[str, AgentBusError]]:
+        """Return the candidates, best first, and an error for each bid that is left out."""
+        ranked, errors = self._rule.rank(list(self._bids.values()), self._value)
+        return [(bid.bidder, bid, price) for bid, price in ranked], errors
 
     # -- bidding ---------------------------------------------------------------------------------------------------
 
-    def _proposed(self, bid: Bid, now: float) -> list[Effect]:
-        bidder = bid.bidder
+    def _proposed(self, bidder: str, bid: Bid, now: float) -> list[Effect]:
         if bidder in self.answered:
             self._twice.add(bidder)
             return []
         self._proposers[bidder] = None
         if self.phase == "doing":
             return self._answers(bidder, Refused("its bid came too late"), now)
-        name = self._name(bidder)
-        if wrong := (
-            invalid("the bid of", bid.bid, self._value, name) or invalid("the weight of", bid.weight, 1.0, name)
-        ):
+        name, amount, weight = bid
+        if wrong := invalid("the bid of", amount, self._value, name) or invalid("the weight of", weight, 1.0, name):
             return self._answers(bidder, wrong, now)
-        self._bids.append(bid)
+        self._bids[bidder] = bid
         return self._note_answer(bidder, now)
 
     def _answers(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
@@ -348,15 +348,15 @@ class Negotiation:
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
-        self._next.extend(ranked[wanted:])
+        self._next = ranked[wanted:]
         return [self._accept(winner, now) for winner in ranked[:wanted]]
 
     # -- doing -----------------------------------------------------------------------------------------------------
 
-    def _accept(self, priced: tuple[Bid, float], now: float) -> Accept:
-        ranked = Ranked(*priced)
-        self._accepted[ranked.bid.bidder] = ranked
-        self._until[ranked.bid.bidder] = self._patient_until(now)
+    def _accept(self, candidate: Candidate, now: float) -> Accept:
+        bidder, bid, price = candidate
+        ranked = self._accepted[bidder] = Ranked(Bid(bidder, bid.bid, bid.weight), price)
+        self._until[bidder] = self._patient_until(now)
         return Accept(ranked, self._ends_s - now)
 
     def _patient_until(self, now: float) -> float:
@@ -385,7 +385,7 @@ class Negotiation:
         if now >= self._ends_s:
             return self._late(f"{name!r} had the job, and failed")
         if self._next and not replaced:
-            return [self._accept(self._next.popleft(), now)]
+            return [self._accept(self._next.pop(0), now)]
         if len(self._until) + len(self._done) >= self._rule.winners:
             return []
         failures = self._by_name(self.failures)
@@ -411,7 +411,7 @@ class Negotiation:
                 self.failures[bidder] = DeadlineExceeded(
                     "it was silent for so long that another bidder also got the job"
                 )
-                effects.append(self._accept(self._next.popleft(), now))
+                effects.append(self._accept(self._next.pop(0), now))
         return effects
 
     def _late(self, why: str) -> list[Effect]:

@@ -9,7 +9,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from ._decision_history import DecisionHistory
-from ._weighted_negotiation import key_of
+from ._weighted_negotiation import key_of, name_of
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
@@ -83,12 +83,14 @@ class KnownBidders:
         seen: The value that the peer view returned.
         lives: The bidders in the peer view. The set is replaced on each update.
         known: The agents that have replied before.
+        names: The plain names in the last result of `expected`.
     """
 
     looked_s: float = float("-inf")
     seen: object = None
     lives: frozenset[str] = field(default_factory=frozenset[str])
     known: dict[str, None] = field(default_factory=dict[str, None])
+    names: frozenset[str] = field(default_factory=frozenset[str], init=False)
     _silent: set[str] = field(default_factory=set[str])
     _expected: frozenset[str] | None = None
 
@@ -105,6 +107,7 @@ class KnownBidders:
         """Return the agents that should reply to the next call."""
         if self._expected is None:
             self._expected = (self.lives - self._silent).union(self.known)
+            self.names = frozenset(map(name_of, self._expected))
         return self._expected
 
     def heard(self, name: str) -> None:

@@ -9,13 +9,13 @@ their prices. The bid of a quarantined agent is discarded.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 
 from ..errors import AgentBusError, Refused
 from ..peers import PeerId
 from ._award_rules import Bid
-from ._contract_net import Negotiation
+from ._contract_net import Candidate, Effect, Negotiation
 
 QUARANTINED = "it is quarantined"
 """The reason for which a quarantined agent gets no job."""
@@ -50,6 +50,10 @@ class WeightedNegotiation(Negotiation):
 
     competes: Callable[[str], bool | None] | None = None
 
+    def propose(self, bidder: str, bid: Bid, now: float) -> list[Effect]:
+        """Handle the bid of the bidder with this key. The bid carries the plain name, which the award rule receives."""
+        return [] if self.phase == "ended" else self._proposed(bidder, bid, now)
+
     def named(self) -> tuple[dict[str, AgentBusError], dict[str, AgentBusError]]:
         """Return the refusals and the failures by name. Each name has the error of the last copy that had one."""
         return self._by_name(self.refusals), self._by_name(self.failures)
@@ -57,33 +61,35 @@ class WeightedNegotiation(Negotiation):
     def _name(self, bidder: str) -> str:
         return name_of(bidder)
 
-    def _ranking(self) -> tuple[Sequence[tuple[Bid, float]], Mapping[str, AgentBusError]]:
+    def _ranking(self) -> tuple[list[Candidate], Mapping[str, AgentBusError]]:
         errors: dict[str, AgentBusError] = {}
         if self.competes is None:
             return self._by_rule(self._bids, errors), errors
-        first: list[Bid] = []
-        last: list[Bid] = []
-        for bid in self._bids:
-            competes = self.competes(bid.bidder)
+        first: dict[str, Bid] = {}
+        last: dict[str, Bid] = {}
+        for bidder, bid in self._bids.items():
+            competes = self.competes(bidder)
             if competes is None:
-                errors[bid.bidder] = Refused(QUARANTINED)
+                errors[bidder] = Refused(QUARANTINED)
             else:
-                (first if competes else last).append(bid)
+                (first if competes else last)[bidder] = bid
         return [*self._by_rule(first, errors), *(self._by_rule(last, errors) if last else ())], errors
 
-    def _by_rule(self, bids: Sequence[Bid], errors: dict[str, AgentBusError]) -> list[tuple[Bid, float]]:
-        """Rank bids by the award rule, which receives plain names. Add the bids that it leaves out to `errors`."""
-        shown = [Bid(name_of(key), bid, weight) for key, bid, weight in bids]
-        ranked, invalid = self._rule.rank(shown, self._value)
+    def _by_rule(self, bids: Mapping[str, Bid], errors: dict[str, AgentBusError]) -> list[Candidate]:
+        """Rank bids by the award rule. Add the bids that it leaves out to `errors`."""
+        ranked, invalid = self._rule.rank(list(bids.values()), self._value)
         # The bids of two copies can be equal, so they are matched by identity. A subclass of `AwardRule` may return new
         # bids instead, which are matched by name.
-        left = dict(zip(map(id, shown), bids, strict=True))
-        priced: list[tuple[Bid, float]] = []
-        for plain, price in ranked:
-            if (bid := left.pop(id(plain), None)) is not None:
-                priced.append((bid, price))
-            elif place := next((each for each, bid in left.items() if name_of(bid.bidder) == plain.bidder), 0):
-                priced.append((Bid(left.pop(place).bidder, plain.bid, plain.weight), price))
+        left = dict(zip(map(id, bids.values()), bids, strict=True))
+        candidates: list[Candidate] = []
+        for bid, price in ranked:
+            if bidder := left.pop(id(bid), "") or _take_by_name(left, bid.bidder):
+                candidates.append((bidder, bid, price))
         if invalid:
-            errors.update({key: invalid[name_of(key)] for key, _, _ in left.values() if name_of(key) in invalid})
-        return priced
+            errors.update({key: invalid[name_of(key)] for key in left.values() if name_of(key) in invalid})
+        return candidates
+
+
+def _take_by_name(keys: dict[int, str], name: str) -> str:
+    """Remove and return the first key of an agent with this name, or return an empty string."""
+    return keys.pop(next((place for place, key in keys.items() if name_of(key) == name), 0), "")

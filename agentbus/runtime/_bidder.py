@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import PolicySpec
 from ..agents._bidding_policies import Decision, Past
+from ..bidding._award_rules import from_fields
 from ..bidding._awarded_jobs import ActiveContract, Contract
 from ..bidding._codec import AWARD, CANCELLATION, Award, Cancellation, DecodedCall, call_of, proposal, rejection_of
 from ..bidding._contract_net import Terms, invalid
@@ -31,6 +32,7 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._quarantine import is_quarantined
 from ..messaging._serialization import Frame, full_name
 from ..peers import PeerId
+from ._award_inbox import AwardInbox
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
@@ -83,6 +85,7 @@ class Bidder:
         "_held",
         "_host",
         "_name",
+        "_neighbors",
         "_offer",
         "_open",
         "_policy",
@@ -102,6 +105,7 @@ class Bidder:
         self._returns = full_name(spec.reply)
         self._offer = offer
         self._decisions = host.port.bus.shared(JobRecords).decisions
+        self._neighbors = host.port.bus.shared(AwardInbox).agents
         self._proposal = proposal(0.0, 0.0, host.node)  # reused, because a reply is serialized at once
         self._subject = host.port.bus.subjects.agent(host.name, AWARD)
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
@@ -127,11 +131,13 @@ class Bidder:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
         bus = self._host.port.bus
-        bus.hold()  # batch the bids of all agents on this node
+        calls = inbound.read(call_of)
+        if len(calls) > 1 or len(self._neighbors) > 1:
+            bus.hold()  # the bids of this node share a frame
         source, epoch, number = frame.source, frame.epoch, frame.sequence
         # These three values are constant while this frame is handled.
         queue, at_us, quarantined = self.queue(), bus.clock_us(), self._is_quarantined()
-        for index, call in enumerate(inbound.read(call_of)):
+        for index, call in enumerate(calls):
             key = (source, epoch, number + index)
             if key not in self._open and key not in self._taken and (call.copies or not namesake):
                 decision = Decision(refusal=Refused(QUARANTINED)) if quarantined else self._consider(call, queue)
@@ -182,7 +188,8 @@ class Bidder:
         expires_s = inbound.received_s + (deadlines[index] / 1000 if deadlines else 0.0)
         self._held += len(payload)
         cause = frame.cause(index).message if frame.causes else ""
-        self._open[key] = OpenBid(payload, terms, own_cost, cost, bid, weight, expires_s, self._awards, cause)
+        open_bid = (payload, terms, own_cost, cost, bid, weight, expires_s, self._awards, cause)
+        self._open[key] = from_fields(OpenBid, open_bid)
         self._proposal.bid, self._proposal.weight = bid, weight
         host.port.reply(inbound.inbox, frame.sequence + index, self._proposal, frame.hops + 1)
 
@@ -330,4 +337,4 @@ class Bidder:
         self._offer(won.order)
 
     def _learn(self, known: OpenBid, *, won: bool, price: float) -> None:
-        self._policy.history.append(Past(known.cost, known.bid, won, price, known.terms.second_price))
+        self._policy.history.append(from_fields(Past, (known.cost, known.bid, won, price, known.terms.second_price)))
