@@ -10,15 +10,19 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime
 from functools import cache
 from typing import Any, NamedTuple, TypeVar, cast
 
 from ..observability._counters import Backlog, ModelCounters, Outage, RunningTurn, ToolCounters
 from ..observability._process_usage import ProcessUsage
+from ..runtime._discovery_protocol import GROUPED
 
 V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn, ProcessUsage, Outage)
+
+_LARGEST = 1 << 128
+"""Larger counts are treated as absent, because they may not convert to a float."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,8 +44,7 @@ class ServiceEndpoint:
     frames: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class BehaviorTotals:
+class BehaviorTotals(NamedTuple):
     """The counts that an agent reports for one behavior. See `Counters`."""
 
     handled: int
@@ -52,7 +55,7 @@ class BehaviorTotals:
     last_error: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)  # Not frozen, because that takes four times as long to create.
 class Service:
     """An agent or another service, as it describes itself.
 
@@ -133,52 +136,70 @@ def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[S
     """Return each service that replied once, sorted by realm, name and node."""
     info_by_id = {body["id"]: body for body in map(_object, infos) if _text(body, "id")}
     statistics_by_id = {body["id"]: body for body in map(_object, statistics) if _text(body, "id")}
-    services = [
-        _service(info_by_id.get(identity, {}), statistics_by_id.get(identity, {}))
-        for identity in {**info_by_id, **statistics_by_id}
-    ]
-    return _in_order(services)
+    pairs = [(info_by_id.get(key, {}), statistics_by_id.get(key, {})) for key in {**info_by_id, **statistics_by_id}]
+    return _in_order(_described(info, stats) for info, stats in pairs)
 
 
 def _in_order(services: Iterable[Service]) -> list[Service]:
     return sorted(services, key=lambda service: (service.realm, service.name, service.node, service.id))
 
 
-def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
-    body = {**stats, **info}
+def _described(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
+    """Combine the ``INFO`` and ``STATS`` replies of a service. One of them may be empty."""
     metadata = {**_mapping(stats, "metadata"), **_mapping(info, "metadata")}
-    data = _mapping(stats, "data")
-    behaviors = {name: _mapping(data["behaviors"], name) for name in _mapping(data, "behaviors")}
-    counted = list(behaviors.values()) or _list(stats, "endpoints")
-    errors = sum(_number(behavior, "num_errors") for behavior in counted)
-    return Service(
-        id=_text(body, "id"),
-        name=_text(body, "name"),
-        version=_text(body, "version"),
-        framework=_text(metadata, "framework"),
-        framework_version=_text(metadata, "framework_version"),
-        realm=_text(metadata, "realm"),
-        node=_text(metadata, "node"),
-        state=_text(metadata, "state"),
+    body = {**stats, **{key: info[key] for key in ("id", "name", "version") if key in info}, "metadata": metadata}
+    service = _counted(_node_fields(body), body)
+    endpoints = tuple(_endpoint(each, info, metadata) for each in _list(info, "endpoints"))
+    subjects = {} if service.counters else {endpoint.name: endpoint.subject for endpoint in endpoints}
+    return replace(
+        service,
         description=_text(info, "description"),
-        endpoints=tuple(_endpoint(each, info, metadata) for each in _list(info, "endpoints")),
-        behaviors=_behaviors(info, stats, metadata),
+        endpoints=endpoints,
+        behaviors=_texts(metadata, "behaviors") or subjects or service.behaviors,
         policies=_texts(metadata, "policies"),
-        handled=sum(_number(behavior, "num_requests") for behavior in counted) - errors,
+    )
+
+
+def _node_fields(stats: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of `Service` that all agents of a node share."""
+    metadata, data = _mapping(stats, "metadata"), _mapping(stats, "data")
+    return {key: _text(metadata, key) for key in ("framework", "framework_version", "realm", "node")} | {
+        "started": _moment(_text(stats, "started")),
+        "epoch": _whole(_text(metadata, "epoch"), 21),
+        "process": _value(ProcessUsage, _mapping(data, "process")),
+        "site": _text(data, "site"),
+    }
+
+
+def _counted(node_fields: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
+    """Return a service as its ``STATS`` reply, or its entry in a grouped reply, describes it."""
+    data = _mapping(stats, "data")
+    listed = _mapping(data, "behaviors")
+    behaviors = {name: _mapping(listed, name) for name in listed}
+    endpoints = () if behaviors else _list(stats, "endpoints")  # Other frameworks count only their endpoints.
+    requests = errors = dropped = 0
+    for behavior in behaviors.values() or endpoints:
+        requests += _number(behavior, "num_requests")
+        errors += _number(behavior, "num_errors")
+        dropped += _number(_mapping(behavior, "data"), "dropped")
+    return Service(
+        id=_text(stats, "id"),
+        name=_text(stats, "name"),
+        version=_text(stats, "version"),
+        state=_text(_mapping(stats, "metadata"), "state"),
+        behaviors=dict.fromkeys(behaviors, "") or {_text(each, "name"): _text(each, "subject") for each in endpoints},
+        handled=requests - errors,
         failed=errors,
-        dropped=sum(_number(_mapping(behavior, "data"), "dropped") for behavior in counted),
+        dropped=dropped,
         queued=_number(data, "queued"),
         restarts=_number(data, "restarts"),
-        started=_moment(_text(stats, "started")),
-        epoch=_whole(_text(metadata, "epoch"), 21),
         counters={name: _totals(behavior) for name, behavior in behaviors.items()},
-        tools=_by_name(ToolCounters, _mapping(data, "tools")),
-        models=_by_name(ModelCounters, _mapping(data, "models")),
-        durables=_by_name(Backlog, _mapping(data, "durables")),
-        turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
-        process=_value(ProcessUsage, _mapping(data, "process")),
-        site=_text(data, "site"),
-        outages=_by_name(Outage, _mapping(data, "outages")),
+        tools=_by_name(ToolCounters, data, "tools"),
+        models=_by_name(ModelCounters, data, "models"),
+        durables=_by_name(Backlog, data, "durables"),
+        turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")) if "turns" in data else (),
+        outages=_by_name(Outage, data, "outages"),
+        **node_fields,
     )
 
 
@@ -190,7 +211,10 @@ def _totals(behavior: Mapping[str, Any]) -> BehaviorTotals:
     return BehaviorTotals(_number(data, "handled"), failed, refused, malformed, busy_s, _text(behavior, "last_error"))
 
 
-def _by_name(kind: type[V], body: Mapping[str, Any]) -> dict[str, V]:
+def _by_name(kind: type[V], data: Mapping[str, Any], key: str) -> dict[str, V]:
+    if key not in data:
+        return {}
+    body = _mapping(data, key)
     return {name: _value(kind, _mapping(body, name)) for name in body}
 
 
@@ -224,20 +248,10 @@ def _endpoint(
     )
 
 
-def _behaviors(info: Mapping[str, Any], stats: Mapping[str, Any], metadata: Mapping[str, Any]) -> dict[str, str]:
-    listed = _texts(metadata, "behaviors")
-    if listed:
-        return listed
-    counted = _mapping(_mapping(stats, "data"), "behaviors")
-    if counted:
-        return dict.fromkeys(counted, "")
-    endpoints = _list(info, "endpoints") or _list(stats, "endpoints")
-    return {_text(endpoint, "name"): _text(endpoint, "subject") for endpoint in endpoints}
-
-
 def _texts(metadata: Mapping[str, Any], key: str) -> dict[str, str]:
-    text = _text(metadata, key)
-    listed = _object(text.encode()) if text else {}  # The text is usually absent, and a parse error is slow.
+    if key not in metadata:
+        return {}
+    listed = _object(_text(metadata, key).encode())
     return {name: _text(listed, name) for name in listed}
 
 
@@ -250,14 +264,15 @@ def _object(body: bytes) -> dict[str, Any]:
 
 
 def _mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
-    value = body.get(key)
-    return cast("dict[str, Any]", value) if isinstance(value, dict) else {}
+    value: Any = body.get(key)
+    return value if value.__class__ is dict else {}
 
 
 def _list(body: Mapping[str, Any], key: str) -> list[dict[str, Any]]:
     value = body.get(key)
-    found = cast("list[object]", value) if isinstance(value, list) else []
-    return [cast("dict[str, Any]", entry) for entry in found if isinstance(entry, dict)]
+    if not isinstance(value, list):
+        return []
+    return [cast("dict[str, Any]", entry) for entry in cast("list[object]", value) if isinstance(entry, dict)]
 
 
 def _text(body: Mapping[str, Any], key: str) -> str:
@@ -267,7 +282,9 @@ def _text(body: Mapping[str, Any], key: str) -> str:
 
 def _number(body: Mapping[str, Any], key: str) -> int:
     value = body.get(key)
-    return int(value) if isinstance(value, (int, float)) and math.isfinite(value) else 0
+    if isinstance(value, int):
+        return value if -_LARGEST < value < _LARGEST else 0
+    return int(value) if isinstance(value, float) and math.isfinite(value) else 0
 
 
 def _whole(text: str, digits: int = 10) -> int:
@@ -314,14 +331,15 @@ class Census:
 
     def add(self, body: bytes) -> None:
         """Count a ``$SRV`` reply from any framework."""
-        self._count(read_reply_origin(body))
+        origin = read_reply_origin(body)
+        self._count(origin, (origin.id,))
 
-    def _count(self, origin: ReplyOrigin) -> None:
+    def _count(self, origin: ReplyOrigin, service_ids: Iterable[str]) -> None:
         if origin.agents:
             key = origin.realm, origin.node, origin.epoch
             node_replies = self.rolls.setdefault(key, NodeReplies(origin.realm, origin.node))
             node_replies.agents = max(node_replies.agents, origin.agents)
-            node_replies.answered.add(origin.id)
+            node_replies.answered.update(service_ids)
             (self._incomplete.add if node_replies.missing else self._incomplete.discard)(key)
 
     @property
@@ -331,19 +349,24 @@ class Census:
 
 
 class StatisticsCensus(Census):
-    """A census of ``$SRV.STATS`` replies that also stores their services, so that each reply is parsed only once."""
+    """A census of ``$SRV.STATS`` replies that also stores their services, so that each reply is parsed only once.
+
+    A reply describes one service, or several agents if the query's body is `query`, which earlier releases ignore.
+    """
+
+    query = GROUPED
 
     def __init__(self) -> None:
         super().__init__()
         self._services: dict[str, Service] = {}
 
     def add(self, body: bytes) -> None:
-        """Count a reply, and store the service that it describes."""
-        statistics = _object(body)
-        origin = _origin(statistics)
-        self._count(origin)
-        if origin.id:
-            self._services[origin.id] = _service({}, statistics)
+        """Count a reply, and store the services that it describes."""
+        reply = _object(body)
+        node_fields = _node_fields(reply)
+        services = [_counted(node_fields, entry) for entry in _list(reply, "agents") or [reply]]
+        self._count(_origin(reply), [service.id for service in services])
+        self._services |= {service.id: service for service in services if service.id}
 
     def services(self) -> list[Service]:
         """Return each service that replied once, sorted by realm, name and node."""

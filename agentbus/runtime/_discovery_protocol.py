@@ -5,13 +5,16 @@ its name and id, in the standard JSON format. Each `@rpc` is an endpoint with it
 metadata names the types. ``$SRV`` spans all realms, so the service's metadata names the realm. It also contains the
 agentbus version as ``framework_version``, which versions before 0.2.0 do not send.
 
+The dashboard asks all agents every two seconds, and a reply for each of 1,000 agents would take a sixth of a CPU core.
+Its query therefore has the body `GROUPED`, and a node then describes many agents in each reply (`grouped_response`).
+
 Reference: nats-architecture-and-design, ADR-32 (Service API).
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -24,6 +27,7 @@ from ..observability._counters import AgentStatistics, Counters
 VERBS = ("PING", "INFO", "STATS")
 PREFIX = "$SRV"
 TYPE = "io.nats.micro.v1.{verb}_response"
+GROUPED = b"grouped"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,16 +94,9 @@ def response(
         "name": info.name,
         "id": info.id,
         "version": info.version,
-        "metadata": {
-            "realm": info.realm,
-            "node": info.node,
-            "epoch": str(info.epoch),
-            "framework": "agentbus",
-            "framework_version": __version__,
-            "state": statistics.state,
-        }
-        | ({"source": info.source} if info.source else {})
-        | ({"agents": str(count)} if count else {}),
+        "metadata": node_metadata(info.realm, info.node, info.epoch, count)
+        | {"state": statistics.state}
+        | ({"source": info.source} if info.source else {}),
         "type": TYPE.format(verb=verb.lower()),
     }
     if verb == "INFO":
@@ -114,18 +111,42 @@ def response(
             {"name": spec.name, **_place(info, full_name(spec.type)), **_counts(statistics.behaviors[spec.name])}
             for spec in info.behaviors.rpc
         ]
-        data: dict[str, object] = {
-            "restarts": statistics.restarts,
-            "queued": statistics.queued,
-            "behaviors": {name: _counts(counters) for name, counters in statistics.behaviors.items()},
-        }
-        for key in ("tools", "models", "durables"):
-            if counted := getattr(statistics, key):
-                data[key] = {name: asdict(counters) for name, counters in counted.items()}
-        if statistics.turns:
-            data["turns"] = [asdict(turn) for turn in statistics.turns]
-        body["data"] = {**data, **(more or {})}
+        body["data"] = {**agent_data(statistics), **(more or {})}
     return json.dumps(body).encode()
+
+
+def grouped_response(
+    metadata: Mapping[str, str], started: str, more: Mapping[str, object], agents: Sequence[Mapping[str, object]]
+) -> bytes:
+    """Builds a ``STATS`` reply for several agents. Each of the `agents` has only the fields that are its own."""
+    body = {"metadata": metadata, "started": started, "data": more, "agents": agents}
+    return json.dumps(body, check_circular=False, separators=(",", ":")).encode()
+
+
+def node_metadata(realm: str, node: str, epoch: int, count: int) -> dict[str, str]:
+    """Returns the metadata that all agents of a node share. For `count`, see `response`."""
+    return {
+        "realm": realm,
+        "node": node,
+        "epoch": str(epoch),
+        "framework": "agentbus",
+        "framework_version": __version__,
+    } | ({"agents": str(count)} if count else {})
+
+
+def agent_data(statistics: AgentStatistics) -> dict[str, object]:
+    """Returns an agent's part of the ``data`` of a ``STATS`` reply."""
+    data: dict[str, object] = {
+        "restarts": statistics.restarts,
+        "queued": statistics.queued,
+        "behaviors": {name: _counts(counters) for name, counters in statistics.behaviors.items()},
+    }
+    for key in ("tools", "models", "durables"):
+        if counted := getattr(statistics, key):
+            data[key] = {name: asdict(counters) for name, counters in counted.items()}
+    if statistics.turns:
+        data["turns"] = [asdict(turn) for turn in statistics.turns]
+    return data
 
 
 def _behaviors(behaviors: Behaviors) -> Iterator[tuple[str, str]]:

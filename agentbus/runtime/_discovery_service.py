@@ -13,13 +13,12 @@ from contextlib import suppress
 from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
-from itertools import islice
 
 from .._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
 from ..bidding._decision_history import DecisionHistory, written
-from ..errors import AgentBusError
+from ..errors import AgentBusError, PayloadTooLarge
 from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..messaging._site_placement import site_of
@@ -30,11 +29,22 @@ from ..transports._interface import Headers, Subscription, Transport
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
 from ._causality_queries import CauseResponder
-from ._discovery_protocol import AgentInfo, asked, response, subjects
+from ._discovery_protocol import (
+    GROUPED,
+    AgentInfo,
+    agent_data,
+    asked,
+    grouped_response,
+    node_metadata,
+    response,
+    subjects,
+)
 from ._peer_tags import tags_of
 
 AT_ONCE = 8
 """The number of discovery replies in one loop iteration. They take about 1 ms."""
+GROUP = 64
+"""The number of agents in a grouped reply. One such reply takes about 2 ms, and a loop iteration sends one."""
 MAX_QUESTIONS = 64
 """The number of queries that may be open. Further queries are not completed, as if they had been lost."""
 
@@ -54,16 +64,24 @@ class DiscoveryResponder:
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._open: deque[tuple[Iterator[str], int, Answer]] = deque()
+        self._open: deque[Iterator[Callable[[], None]]] = deque()
         self._task: asyncio.Task[None] | None = None
 
     def ask(self, names: Sequence[str], answer: Answer) -> None:
         """Calls `answer` for each name. The first few calls are made immediately."""
-        for name in names[:AT_ONCE]:
-            answer(name, len(names))
-        if len(names) <= AT_ONCE or len(self._open) >= MAX_QUESTIONS:
+
+        def answer_each(group: Sequence[str]) -> None:
+            for name in group:
+                answer(name, len(names))
+
+        self.ask_in_groups(names, AT_ONCE, answer_each)
+
+    def ask_in_groups(self, names: Sequence[str], size: int, answer: Callable[[Sequence[str]], None]) -> None:
+        """Calls `answer` with `size` names in each loop iteration. The first call is made immediately."""
+        answer(names[:size])
+        if len(names) <= size or len(self._open) >= MAX_QUESTIONS:
             return
-        self._open.append((iter(names[AT_ONCE:]), len(names), answer))
+        self._open.append(partial(answer, names[start : start + size]) for start in range(size, len(names), size))
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._go_on(), name="answers to $SRV")
 
@@ -78,12 +96,10 @@ class DiscoveryResponder:
             while self._open:
                 await asyncio.sleep(0)
                 await self._transport.writable()
-                names, count, answer = self._open.popleft()
-                some = list(islice(names, AT_ONCE))
-                for name in some:
-                    answer(name, count)
-                if len(some) == AT_ONCE:
-                    self._open.append((names, count, answer))
+                steps = self._open.popleft()
+                if (step := next(steps, None)) is not None:
+                    step()
+                    self._open.append(steps)
         self._open.clear()
 
 
@@ -108,7 +124,8 @@ class DiscoveryService:
         self._explainer: CauseResponder | None = None
         self._subscriptions: list[Subscription] = []
         self._roll_call: DiscoveryResponder | None = None
-        self._started = datetime.fromtimestamp((epoch >> EPOCH_CHANCE_BITS) / 1000, UTC).isoformat()
+        started = datetime.fromtimestamp((epoch >> EPOCH_CHANCE_BITS) / 1000, UTC)
+        self._started = started.isoformat().replace("+00:00", "Z")
 
     def open(self, transport: Transport, decisions: DecisionHistory, *, inboxes_only: bool = False) -> None:
         """Starts answering queries.
@@ -169,13 +186,13 @@ class DiscoveryService:
         """Returns the description of an agent."""
         return AgentInfo(
             name=cell.name,
-            id=f"{self._node}-{cell.name}-{self._epoch:x}",
+            id=self._id(cell),
             node=self._node,
             realm=self._realm,
             epoch=self._epoch,
             version=cell.agent.version,
             description=cell.agent.description,
-            started=self._started.replace("+00:00", "Z"),
+            started=self._started,
             behaviors=type(cell.agent).behaviors,
             source=cell.source,
             policies={
@@ -184,6 +201,9 @@ class DiscoveryService:
                 if isinstance(spec, PolicySpec)
             },
         )
+
+    def _id(self, cell: AgentRunner) -> str:
+        return f"{self._node}-{cell.name}-{self._epoch:x}"
 
     def _answer(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         question = asked(subject)
@@ -196,11 +216,42 @@ class DiscoveryService:
         # Only a query that asks for details gets them, because they would enlarge every reply.
         if body and (cell := self._cells.get(name)) and (source := cell.port.bus.shared(StatisticsSources).get(name)):
             more |= source.details(body.decode(errors="replace"))
-        answer = partial(self._tell, verb, identity, reply, more)
         if name:
-            answer(name, 0)
+            self._tell(verb, identity, reply, more, name, 0)
         elif self._roll_call is not None:
-            self._roll_call.ask([name for name, cell in self._cells.items() if not cell.ended], answer)
+            names = [name for name, cell in self._cells.items() if not cell.ended]
+            if verb == "STATS" and body == GROUPED:
+                self._roll_call.ask_in_groups(names, GROUP, partial(self._send_group, reply, more, len(names)))
+            else:
+                self._roll_call.ask(names, partial(self._tell, verb, identity, reply, more))
+
+    def _send_group(self, reply: str, more: Mapping[str, object], count: int, names: Sequence[str]) -> None:
+        """Sends one reply for several agents, or several replies if the broker's limit requires that."""
+        cells = [cell for name in names if (cell := self._cells.get(name)) is not None and not cell.ended]
+        if not cells or self._transport is None:
+            return
+        metadata = node_metadata(self._realm, self._node, self._epoch, count)
+        with suppress(AgentBusError):  # the connection is lost
+            try:
+                self._transport.send(reply, grouped_response(metadata, self._started, more, [*map(self._entry, cells)]))
+            except PayloadTooLarge:
+                half = len(names) // 2
+                for some in (names[:half], names[half:]) if half else ():
+                    self._send_group(reply, more, count, some)
+
+    def _entry(self, cell: AgentRunner) -> dict[str, object]:
+        """Returns an agent's entry in a grouped reply."""
+        data = agent_data(cell.statistics())
+        if outages := self._outages(cell):
+            data["outages"] = outages
+        metadata = {"state": cell.state}
+        return {
+            "name": cell.name,
+            "id": self._id(cell),
+            "version": cell.agent.version,
+            "metadata": metadata,
+            "data": data,
+        }
 
     def _tell(self, verb: str, identity: str, reply: str, more: Mapping[str, object], name: str, count: int) -> None:
         """Sends the reply of one agent. For `more` and `count`, see `response`."""

@@ -4,15 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 
-from agentbus import Agent, Node
-from agentbus.runtime._discovery_service import AT_ONCE, MAX_QUESTIONS, DiscoveryResponder
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+
+from agentbus import Agent, Node, rpc
+from agentbus._inspection._discovery import StatisticsCensus
+from agentbus._inspection._queries import CommandConnection
+from agentbus.runtime._discovery_service import AT_ONCE, GROUP, MAX_QUESTIONS, DiscoveryResponder
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
 
 class Idle(Agent):
     """Does nothing."""
+
+
+class Echo(Agent):
+    @rpc(StringValue, StringValue)
+    async def echo(self, text, ctx):
+        return text
 
 
 async def test_all_agents_answer_with_their_number_and_a_few_in_each_turn(url: str) -> None:
@@ -57,3 +69,19 @@ async def test_questions_take_turns_and_too_many_are_left() -> None:
     roll_call.close()
     await transport.close()
     assert answered.count(-1) == AT_ONCE
+
+
+@pytest.mark.parametrize(("max_payload", "replies"), [(1 << 20, 3), (12_000, 9)])
+async def test_grouped_replies_describe_the_same_services_as_single_replies(max_payload, replies):
+    count = 2 * GROUP + 1
+    transport = MemoryTransport(MemoryBroker(max_payload=max_payload))
+    async with Node(transport=transport, agents={f"a-{number}": Echo() for number in range(count)}) as node:
+        await node.request(StringValue(value="x"), StringValue, to="a-7")
+        link, grouped, single = CommandConnection(transport, "test", "default"), StatisticsCensus(), StatisticsCensus()
+        assert len(await link.collect("$SRV.STATS", grouped.query, timeout_s=30, census=grouped)) == replies
+        assert len(await link.collect("$SRV.STATS", timeout_s=30, census=single)) == count
+    found, expected = ([replace(each, process=None) for each in census.services()] for census in (grouped, single))
+    assert grouped.complete
+    assert found == expected
+    assert {each.name: each.handled for each in found if each.handled} == {"a-7": 1}
+    assert all(each.process.host for each in grouped.services())

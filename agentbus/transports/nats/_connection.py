@@ -228,8 +228,9 @@ class NatsConnection(asyncio.Protocol):
     async def writable(self, timeout_s: float) -> None:
         """Wait until `congested` is false. Raises `NotConnected` on a timeout, or if the connection is lost."""
         try:
-            async with asyncio.timeout(timeout_s):
-                await self._room.wait()
+            if self.congested:
+                async with asyncio.timeout(timeout_s):
+                    await self._room.wait()
         except TimeoutError:
             raise NotConnected(
                 f"{self.where} accepted too little data in {timeout_s} s. Send less, or wait longer."
