@@ -44,6 +44,8 @@ MAX_LEARNED = 4.0
 """The largest z-score that is learned in full, so that one anomaly does not hide the next."""
 MAX_OUTSIDE = 4.0
 """A value is clipped to this many widths outside the range, so that one glitch does not inflate the range."""
+GLITCHES = 3
+"""The number of extreme values on each side that are clipped at the end of the warm-up, when the range is known."""
 HOURS = 24
 FEATURES = 5
 
@@ -156,9 +158,8 @@ class Novelty(UnivariateDetector):
 
     The detector follows the value, a short and a long moving average, the distance from the usual value at this hour of
     the day, and the change from one record to the next. A score of 0.5 or more is an alarm. The first 100 records score
-    0, and so does a record whose time is not finite. The detector learns no weekly patterns. It does not clip the
-    first 100 values, so an extreme one among them hides later anomalies. It often misses a sensor that is stuck at a
-    usual value.
+    0, and so does a record whose time is not finite. The detector learns no weekly patterns. It often misses a sensor
+    that is stuck at a usual value.
 
     Args:
         quiet: the number of records after an alarm that score 0. With 0, the detector returns every score.
@@ -171,6 +172,7 @@ class Novelty(UnivariateDetector):
         if self._quiet < 0:
             raise ConfigurationError(f"quiet={quiet} is too small. Use a whole number, at least 0.")
         self._count = self._quiet_left = 0
+        self._first: list[Point] = []  # the times and values of the warm-up, until it ends
         self._low, self._high = inf, -inf
         self._mean = self._variance = 0.0  # of the distances
         self._features = Features()
@@ -181,21 +183,38 @@ class Novelty(UnivariateDetector):
         """Score one value, and then learn from it."""
         if not isfinite(timestamp_s):
             return 0.0
-        self._count += 1
-        point = self._features.update(timestamp_s, self._clip(x), self._count)
-        if len(self._delayed) == DELAY:
-            self._memory.offer(self._delayed.popleft(), self._count)
-        distance = self._memory.distance(point)
-        self._delayed.append(Observation(distance, point))
-        z = self._z_score(distance)
-        if self._count <= WARM_UP:
+        if self._count < WARM_UP:
+            self._warm_up(timestamp_s, x)
             return 0.0
+        z = self._learn(timestamp_s, x)
         if self._quiet_left > 0:
             self._quiet_left -= 1
             return 0.0
         if z >= ALARM:
             self._quiet_left = self._quiet
         return z / (z + ALARM)
+
+    def _warm_up(self, timestamp_s: float, x: float) -> None:
+        """Collect the first records, and then learn from them with their glitches clipped."""
+        self._first.append((timestamp_s, x))
+        if len(self._first) < WARM_UP:
+            return
+        values = sorted(value for _, value in self._first)
+        low, high = values[GLITCHES], values[-1 - GLITCHES]
+        margin = MAX_OUTSIDE * (high - low) or inf
+        for time_s, value in self._first:
+            self._learn(time_s, min(max(value, low - margin), high + margin))
+        self._first = []
+
+    def _learn(self, timestamp_s: float, x: float) -> float:
+        """Learn from a record, and return the z-score of its distance."""
+        self._count += 1
+        point = self._features.update(timestamp_s, self._clip(x), self._count)
+        if len(self._delayed) == DELAY:
+            self._memory.offer(self._delayed.popleft(), self._count)
+        distance = self._memory.distance(point)
+        self._delayed.append(Observation(distance, point))
+        return self._z_score(distance)
 
     def _clip(self, x: float) -> float:
         """Clip a value that lies far outside the range, and extend the range to include the result."""
@@ -222,15 +241,17 @@ class Novelty(UnivariateDetector):
         """Return the learned state as a sequence of floats."""
         scalars = (self._count, self._quiet_left, self._low, self._high, self._mean, self._variance)
         delayed = (x for distance, point in self._delayed for x in (distance, *point))
-        return (*scalars, *self._features.state(), *delayed, *self._memory.state())
+        first = (x for record in self._first for x in record)
+        return (*scalars, *self._features.state(), *first, *delayed, *self._memory.state())
 
     def become(self, state: Sequence[float]) -> None:
         """Replace the learned state with a sequence that the method `state` returned earlier."""
         count, quiet_left, self._low, self._high, self._mean, self._variance, *rest = state
         self._count, self._quiet_left = int(count), int(quiet_left)
-        size, delayed = len(self._features.state()), min(self._count, DELAY)
-        self._features, rows = Features.from_state(rest[:size]), _rows(rest[size:], 1 + FEATURES)
-        if not 0 <= delayed <= len(rows) <= delayed + CAPACITY:
+        size, delayed = len(self._features.state()), DELAY if self._count else 0
+        self._features, rest = Features.from_state(rest[:size]), rest[size:]
+        self._first, rows = ([], _rows(rest, 1 + FEATURES)) if self._count else (_rows(rest, 2), [])
+        if 0 != self._count < WARM_UP or len(self._first) >= WARM_UP or not 0 <= len(rows) - delayed <= CAPACITY:
             raise ValueError("not a state of this detector")
         self._delayed = deque(Observation(row[0], row[1:]) for row in rows[:delayed])
         self._memory = PointMemory(rows[delayed:])

@@ -67,6 +67,14 @@ def test_novelty_reports_a_glitch_and_the_next_anomaly(glitch: float) -> None:
     assert max(found[-20:]) >= 0.5
 
 
+@pytest.mark.parametrize("place", [0, 50, WARM_UP - 1])
+@pytest.mark.parametrize("glitch", [-9999.0, math.inf])
+def test_novelty_reports_anomalies_after_a_glitch_in_the_warm_up(glitch, place):
+    values = [*noise(2000), *[3.0] * 20]
+    values[place] = glitch
+    assert max(scores(Novelty(), values)[-20:]) >= 0.5
+
+
 def test_novelty_reports_the_first_change_of_a_constant_stream() -> None:
     *before, change = scores(Novelty(), [4.0] * 500 + [4.5])
     assert not any(before)
