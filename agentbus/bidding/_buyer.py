@@ -26,7 +26,7 @@ from ..messaging._pending_calls import RequestCall, parse_reply
 from ..messaging._port_base import with_room
 from ..messaging._port_requests import TIMED, RequestRoute
 from ..messaging._quarantine import is_quarantined, quarantine_error
-from ..messaging._reply_stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
+from ..messaging._reply_stream_reader import IN_PARTS, IN_TIME, StreamingCall
 from ..messaging._sending_port import Port
 from ..messaging._serialization import (
     FAILURE_TYPE,
@@ -39,6 +39,7 @@ from ..messaging._serialization import (
     serialize,
 )
 from ..peers import PeerId
+from ._award_replies import AwardCall, StreamedResult
 from ._awarded_jobs import Deal, Winner
 from ._codec import (
     CANCELLATION,
@@ -71,7 +72,7 @@ from ._contract_net import (
     invalid,
 )
 from ._decision_history import JobKey, job_id
-from ._job_records import LOOK_S, WINDOW_S, JobRecords, KnownBidders
+from ._job_records import LOOK_S, WINDOW_S, JobRecords
 from ._weighted_negotiation import QUARANTINED, WeightedNegotiation, key_of, name_of, peer_of
 
 if TYPE_CHECKING:
@@ -189,7 +190,7 @@ class Delegation(RequestCall, Generic[R]):
         self._log = log
         self._cause = cause
         self._peers = peers
-        self._audience = _audience(self._records, name, peers, now)
+        self._audience = self._records.audience(name, peers, now)
         self._lives = self._audience.lives
         self._expected = self._awaited()
         self._patient = patience_s == inf
@@ -361,7 +362,7 @@ class Delegation(RequestCall, Generic[R]):
 
     def _note_spoken(self, speaker: StreamingCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
         """Record the outcome of a streaming result, which is known only when the stream ends."""
-        error = speaker.reading.error if isinstance(speaker.reading, _StreamedResult) else None
+        error = speaker.reading.error if isinstance(speaker.reading, StreamedResult) else None
         if over.cancelled():
             self._note_failed("the buyer stopped reading before the reply ended")
             return
@@ -511,7 +512,7 @@ class Delegation(RequestCall, Generic[R]):
         self._bucket = self._when_s = None
         if self._machine.doing:
             now = self._time()
-            lives = _audience(self._records, self._name, self._peers, now).lives
+            lives = self._records.audience(self._name, self._peers, now).lives
             for bidder in tuple(self._machine.doing):
                 if bidder in self._lives and bidder not in lives:
                     self.happened(Lost(bidder))
@@ -611,10 +612,10 @@ class Delegation(RequestCall, Generic[R]):
         what, timeout_s, asking = f"{self._name} to {name!r}", effect.timeout_s, TIMED
         self._records.begin(bidder, self)
         if self._spoken is None:
-            award_call: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
+            award_call: RequestCall = AwardCall(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
-            reading = _StreamedResult(self, bidder)
+            reading = StreamedResult(self, port.bus.loop, bidder)
             award_call = StreamingCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
             self._speakers[bidder] = award_call
             asking = IN_TIME if timeout_s < inf else IN_PARTS
@@ -673,66 +674,3 @@ class Delegation(RequestCall, Generic[R]):
             self._bucket.pop(self, None)
         self._when_s = when_s
         self._bucket = self._port.bus.deadlines.add(self, when_s) if when_s is not None else None
-
-
-class _AwardCall(RequestCall):
-    """The pending request that carries an award. It passes the winner's reply to the `Delegation`."""
-
-    __slots__ = ("_bidder", "_delegation")
-
-    def __init__(
-        self, delegation: Delegation[Any], future: asyncio.Future[Any], bidder: str, what: str, timeout_s: float
-    ) -> None:
-        super().__init__(future, what, timeout_s)
-        self.of = name_of(bidder)
-        self._delegation = delegation
-        self._bidder = bidder
-
-    def answer(self, kind: str, source: str, payload: bytes) -> None:
-        self.over = True
-        self._delegation.replied(self._bidder, arriving=self.arriving)
-        self._delegation.performed(self._bidder, kind, payload)
-
-    def fail(self, error: AgentBusError) -> None:
-        self.over = True
-        self._delegation.failed(self._bidder, error)
-
-
-class _StreamedResult(ChunkQueue):
-    """Buffers a winner's streaming result, and reports the first chunk, which settles who has the job.
-
-    Attributes:
-        error: The error that ended the stream, if any.
-    """
-
-    __slots__ = ("_bidder", "_delegation", "error")
-
-    def __init__(self, delegation: Delegation[Any], bidder: str) -> None:
-        super().__init__(delegation.future.get_loop())
-        self._delegation: Delegation[Any] | None = delegation
-        self._bidder = bidder
-        self.error: AgentBusError | None = None
-
-    def put(self, item: Item) -> None:
-        super().put(item)
-        if isinstance(item[2], AgentBusError):
-            self.error = item[2]
-        delegation, self._delegation = self._delegation, None
-        if delegation is not None:
-            delegation.replied(self._bidder, arriving=False)
-            delegation.spoke(self._bidder, item[1], item[2])
-
-
-def _audience(records: JobRecords, name: str, peers: PeerView, now: float) -> KnownBidders:
-    audiences = records.audiences
-    audience = audiences.get(name)
-    if audience is None:
-        audience = audiences[name] = KnownBidders()
-    if not now - audience.looked_s < LOOK_S:
-        alive = peers.alive()
-        if alive is audience.seen and isinstance(alive, tuple):  # the view returns the same tuple until a peer changes
-            audience.looked_s = now
-        else:
-            audience.seen = alive
-            audience.look(frozenset(key_of(peer.id.name, peer.id.epoch) for peer in alive if name in peer.answers), now)
-    return audience

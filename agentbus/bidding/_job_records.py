@@ -13,6 +13,7 @@ from ._weighted_negotiation import key_of, name_of
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
+    from ..peers import PeerView
     from ._buyer import Delegation
 
 LOOK_S = 0.5
@@ -44,6 +45,21 @@ class JobRecords:
     def rng(self) -> Random:
         """Decides which bids of reduced weight compete. In a simulation, the epoch is derived from the seed."""
         return Random(self._bus.epoch)
+
+    def audience(self, job_type: str, peers: PeerView, now: float) -> KnownBidders:
+        """Return the known bidders for a type of job. The peer view is read at most once in `LOOK_S`."""
+        audience = self.audiences.get(job_type)
+        if audience is None:
+            audience = self.audiences[job_type] = KnownBidders()
+        if not now - audience.looked_s < LOOK_S:
+            alive = peers.alive()
+            if alive is audience.seen and isinstance(alive, tuple):  # the tuple is the same until a peer changes
+                audience.looked_s = now
+            else:
+                audience.seen = alive
+                bidders = (key_of(peer.id.name, peer.id.epoch) for peer in alive if job_type in peer.answers)
+                audience.look(frozenset(bidders), now)
+        return audience
 
     def begin(self, winner: str, delegation: Delegation[Any]) -> None:
         """Record that a winner has started a job of one of this node's buyers."""

@@ -19,6 +19,7 @@ from agentbus import Agent, Context, Node, Supervision, competitive, cooperative
 from agentbus.agents._bidding_policies import Past
 from agentbus.bidding._award_rules import best, lowest_bids
 from agentbus.bidding._awarded_jobs import Contract
+from agentbus.bidding._buyer import CALLS_PER_FRAME
 from agentbus.bidding._codec import AWARD, CALL, REJECTION, Award, CallForProposals, Proposal, Rejection
 from agentbus.bidding._contract_net import Negotiation, Terms
 from agentbus.bidding._job_records import JobRecords
@@ -159,6 +160,17 @@ async def test_a_job_takes_a_message_a_bidder_and_four(url: str) -> None:
         sent = buyer.statistics().messages_sent + there.statistics().messages_sent
         assert sent == 3 * (8 + 4)
         assert there.statistics().frames_sent <= 3 * 2, "the bids of one node's agents travel together"
+
+
+async def test_calls_for_proposals_share_frames_of_a_limited_size(url):
+    async with town(url, only=Courier(1.0)) as (buyer, _):
+        await buyer.delegate(Delivery(), Receipt)
+        sizes = []
+        buyer.bus.hand_sealed_to(lambda _, frame: sizes.append(len(frame.payloads)) if frame.type == CALL else None)
+        numbers = range(2 * CALLS_PER_FRAME + 3)
+        receipts = await asyncio.gather(*(buyer.delegate(Delivery(number=n), Receipt, deadline_s=60) for n in numbers))
+    assert [receipt.number for receipt in receipts] == list(numbers)
+    assert (max(sizes), sum(sizes)) == (CALLS_PER_FRAME, len(numbers))
 
 
 @pytest.mark.slow

@@ -1,0 +1,69 @@
+"""Receives a winner's reply to its award, either whole or as a stream, and passes the reply to the buyer."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Protocol
+
+from ..errors import AgentBusError
+from ..messaging._pending_calls import RequestCall
+from ..messaging._reply_stream_reader import ChunkQueue, Item
+from ._weighted_negotiation import name_of
+
+
+class Buyer(Protocol):
+    """The methods of `Delegation` that handle the replies of winners."""
+
+    def replied(self, bidder: str, *, arriving: bool) -> None: ...
+
+    def performed(self, bidder: str, kind: str, payload: bytes) -> None: ...
+
+    def failed(self, bidder: str, error: AgentBusError) -> None: ...
+
+    def spoke(self, bidder: str, kind: str | None, chunk: bytes | AgentBusError | None, /) -> None: ...
+
+
+class AwardCall(RequestCall):
+    """The pending request that carries an award. It passes the winner's reply to the buyer."""
+
+    __slots__ = ("_bidder", "_buyer")
+
+    def __init__(self, buyer: Buyer, future: asyncio.Future[Any], bidder: str, what: str, timeout_s: float) -> None:
+        super().__init__(future, what, timeout_s)
+        self.of = name_of(bidder)
+        self._buyer = buyer
+        self._bidder = bidder
+
+    def answer(self, kind: str, source: str, payload: bytes) -> None:
+        self.over = True
+        self._buyer.replied(self._bidder, arriving=self.arriving)
+        self._buyer.performed(self._bidder, kind, payload)
+
+    def fail(self, error: AgentBusError) -> None:
+        self.over = True
+        self._buyer.failed(self._bidder, error)
+
+
+class StreamedResult(ChunkQueue):
+    """Buffers a winner's streaming result, and reports the first chunk, which settles who has the job.
+
+    Attributes:
+        error: The error that ended the stream, if any.
+    """
+
+    __slots__ = ("_bidder", "_buyer", "error")
+
+    def __init__(self, buyer: Buyer, loop: asyncio.AbstractEventLoop, bidder: str) -> None:
+        super().__init__(loop)
+        self._buyer: Buyer | None = buyer
+        self._bidder = bidder
+        self.error: AgentBusError | None = None
+
+    def put(self, item: Item) -> None:
+        super().put(item)
+        if isinstance(item[2], AgentBusError):
+            self.error = item[2]
+        buyer, self._buyer = self._buyer, None
+        if buyer is not None:
+            buyer.replied(self._bidder, arriving=False)
+            buyer.spoke(self._bidder, item[1], item[2])
