@@ -1,17 +1,17 @@
-"""The interface that capabilities use beyond the public API.
+"""The internal interface of the core, which capabilities use in addition to the public API.
 
 A capability imports only public names, this package and the shared helpers, which are the private modules at the top of
 ``agentbus``. ``tests/lowlevel/test_core_boundary.py`` checks that rule. This module has what most capabilities need:
 
-* State for each node: `node_local`, and `bus_of` for the node's clock, subjects and guard.
-* A sender: `Speaker` is a `Node` or a `Context`, and `port_of` returns the object that sends for it.
+* Per-node state: `node_local`, and `bus_of` for the node's clock, subjects and guard.
+* Sending: a `Speaker` is a `Node` or a `Context`, and `port_of` returns the object that sends its messages.
 * The lifecycle of agents and nodes: `is_hosted`, `kept`, `present`, `NodeExtension` and `HealingHooks`.
 * Type names and serialization: `full_name`, `serialize` and `parse_json`.
 * The placement of streams at a hub or a site: `site_of`, `hub_of` and `hub_transport`.
 * Logging: `logger_of` and `get_logger`.
 
-The modules `decorators`, `frames`, `security`, `storage` and `telemetry` serve the few capabilities that go deeper.
-Before you add a name, consider giving the core an operation that does the whole job.
+The modules `decorators`, `frames`, `security`, `storage` and `telemetry` are for the few capabilities that need more of
+the core's internals. Before you export another name, consider adding an operation to the core that does the whole task.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from ..messaging._serialization import LARGE_TYPE
 
 
 class AnswerControl:
-    """The state behind an `Answer`."""
+    """Gives access to the private state of an `Answer`."""
 
     __slots__ = ("_answer",)
 
@@ -27,7 +27,10 @@ class AnswerControl:
         return self._answer._calls
 
     def unread_sizes(self, skip: int) -> Iterator[int]:
-        """Yield the bytes of each unread chunk after the first `skip`. Stop at an error, a large chunk or the end."""
+        """Yield the size in bytes of each unread chunk, except the first `skip` chunks.
+
+        Iteration stops at an error, at a chunk that is sent as a large message, or at the end of the reply.
+        """
         reading = self._answer._reading
         for _, kind, payload in list(reading.items)[skip:] if reading is not None else ():
             if kind == LARGE_TYPE or not isinstance(payload, bytes):

@@ -15,17 +15,18 @@ from ..messaging._serialization import Cause, Frame, Signs
 # pyright: reportPrivateUsage=false
 
 LONGEST = 100
-"""Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
+"""The maximum number of characters in an activity's description in the tree that ``agentbus why`` prints. Pass the
+activity's id to that command to see the full decision."""
 
 
 @contextmanager
 def record_activity(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]]:
-    """Record the activity in the block when the block ends.
+    """Record the work in the ``with`` block as an activity when the block ends.
 
     Args:
         ctx: The context of the message being handled.
         what: A description of the activity.
-        facts: Details to record. The block may add more. If it raises, the exception type is added.
+        facts: Details to record. The block may add more. If the block raises, the exception type is added.
     """
     bus, (hops, cause) = ctx._port().bus, ctx._cause()
     number, at_us = bus.take_numbers(1), bus.clock_us()
@@ -45,6 +46,6 @@ def record_activity(ctx: Context, what: str, **facts: object) -> Generator[dict[
 
 
 def report_wait(ctx: Context, approval: str) -> None:
-    """Notify the requester that the handler waits for an approval. An empty name ends the wait."""
+    """Notify the requester that the handler is waiting for an approval. An empty `approval` ends the wait."""
     note = Signs.Note(waits_for=approval, question_id=question_of(approval))
     send_note(ctx._port(), ctx._inbound, ctx._index, note)

@@ -29,7 +29,7 @@ def port_of(speaker: Speaker) -> Port:
 
 
 def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
-    """Return the node's only instance of `kind`, which ``kind(bus)`` creates on first use.
+    """Return the node's single instance of `kind`. The first call creates the instance with ``kind(bus)``.
 
     If the instance has a method ``aclose``, that method must be a coroutine function. It runs when the node stops.
     """
@@ -42,7 +42,7 @@ def logger_of(speaker: Speaker) -> upward.FilteringBoundLogger:
 
 
 class Handling:
-    """The state behind a `Context`: its agent, and the message that the agent is handling."""
+    """Gives access to the private state of a `Context`, such as its agent and the message being handled."""
 
     __slots__ = ("_ctx",)
 
@@ -56,7 +56,7 @@ class Handling:
 
     @property
     def drain_s(self) -> float:
-        """The seconds that the agent's handlers get to finish when the node stops."""
+        """The time in seconds that the agent's handlers have to finish when the node stops."""
         return cast("AgentHost", self._ctx._host)._node.drain_s
 
     @property
@@ -71,12 +71,12 @@ class Handling:
 
     @property
     def attempt(self) -> int:
-        """The number of this delivery, from 1."""
+        """The number of this delivery attempt, starting at 1."""
         return self._ctx._attempt[0]
 
     @property
     def cause(self) -> Cause | str:
-        """The cause that outgoing messages carry. It is only a traceparent if the context has no message."""
+        """The cause that outgoing messages carry. If the context has no message, the cause is just a traceparent."""
         return self._ctx._cause()[1]
 
     @property
@@ -90,11 +90,11 @@ class Handling:
 
 
 class TaggedSpeaker(Speaker):
-    """Sends on behalf of a node or a context.
+    """Sends messages on behalf of a node or a context.
 
     Args:
-        tag: A string that the cause of each request carries. Without a tag, the speaker does not inherit the context's
-            deadline, so it can finish work, such as a payment, after that deadline.
+        tag: A string that is added to the cause of each request. Without a tag, the speaker does not inherit the
+            context's deadline, so it can finish work, such as a payment, after that deadline.
     """
 
     __slots__ = ("_speaker", "_tag")

@@ -1,4 +1,4 @@
-"""The marks and checks with which a capability writes its own decorators, such as `@tool` and `@priced`."""
+"""Markers and checks that a capability uses to write its own decorators, such as `@tool` and `@priced`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames and their causes, for capabilities that record messages, charge them or store large ones."""
+"""Frames and their causes, for capabilities that record messages, charge for them or store large messages."""
 
 from __future__ import annotations
 

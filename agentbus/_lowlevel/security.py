@@ -1,4 +1,4 @@
-"""What capabilities need from a realm with identities. Importing this module needs the extra ``security``."""
+"""The interface for capabilities in a realm with identities. Importing this module requires the ``security`` extra."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Receives a winner's reply to its award, either whole or as a stream, and passes the reply to the buyer."""
+"""Receives the winning bidder's reply to an award, as one message or as a stream, and passes the reply to the buyer."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class AwardCall(RequestCall):
 
 
 class StreamedResult(ChunkQueue):
-    """Buffers a winner's streaming result, and reports the first chunk, which settles who has the job.
+    """Buffers a winner's streaming result, and reports the first chunk, which decides which bidder gets the job.
 
     Attributes:
         error: The error that ended the stream, if any.

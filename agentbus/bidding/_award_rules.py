@@ -17,8 +17,9 @@ from .._validation import number, shown, whole
 from ..errors import ENDING, ConfigurationError, InvalidBid, error_text
 
 from_fields = tuple.__new__
-"""``from_fields(Bid, (bidder, bid, weight))`` creates a named tuple without its constructor, which is written in Python
-and takes three times as long. Each bid of a job needs seven named tuples."""
+"""``from_fields(Bid, (bidder, bid, weight))`` creates a named tuple without calling its constructor. The constructor
+is written in Python and takes three times as long, which matters because each bid for a job needs seven named tuples.
+"""
 
 
 class Bid(NamedTuple):

@@ -85,8 +85,8 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound=Message)
 
 CALLS_PER_FRAME = 16
-"""The most calls for proposals that share a frame. If all open jobs travelled together, the buyer and the bidders would
-take turns, and each would be idle while the other works."""
+"""The maximum number of calls for proposals in one frame. If the calls for all open jobs were sent in one frame, the
+buyer would be idle while the bidders work, and the bidders would be idle while the buyer works."""
 
 _AWARDED = ("to", "bid", "price", "within_s")
 _SET_ASIDE = ("bidder", "on", "reason")

@@ -1,12 +1,15 @@
-"""Service discovery messages in the NATS service protocol (ADR-32), with which any NATS client can find agents. No I/O.
+"""Service discovery messages in the NATS service protocol (ADR-32), which lets any NATS client find agents.
 
 Every agent is a NATS micro service. It answers ``$SRV.PING``, ``$SRV.INFO`` and ``$SRV.STATS``, optionally followed by
 its name and id, in the standard JSON format. Each `@rpc` is an endpoint with its real subject, and the endpoint's
 metadata names the types. ``$SRV`` spans all realms, so the service's metadata names the realm. It also contains the
 agentbus version as ``framework_version``, which versions before 0.2.0 do not send.
 
-The dashboard asks all agents every two seconds, and a reply for each of 1,000 agents would take a sixth of a CPU core.
-Its query therefore has the body `GROUPED`, and a node then describes many agents in each reply (`grouped_response`).
+The dashboard queries all agents every two seconds. With 1,000 agents, one reply per agent would use a sixth of a CPU
+core. The dashboard therefore sends `GROUPED` as the body of its query, which makes a node describe many agents in each
+reply (`grouped_response`).
+
+This module does no I/O.
 
 Reference: nats-architecture-and-design, ADR-32 (Service API).
 """
@@ -118,7 +121,7 @@ def response(
 def grouped_response(
     metadata: Mapping[str, str], started: str, more: Mapping[str, object], agents: Sequence[Mapping[str, object]]
 ) -> bytes:
-    """Builds a ``STATS`` reply for several agents. Each of the `agents` has only the fields that are its own."""
+    """Builds a ``STATS`` reply for several agents. Each entry in `agents` has only the agent-specific fields."""
     body = {"metadata": metadata, "started": started, "data": more, "agents": agents}
     return json.dumps(body, check_circular=False, separators=(",", ":")).encode()
 
