@@ -11,12 +11,19 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, TypeVar, cast
 
 from .._validation import number, shown, whole
 from ..errors import ENDING, ConfigurationError, InvalidBid, error_text
 
-from_fields = tuple.__new__
+T = TypeVar("T")
+
+
+class _FromFields(Protocol):
+    def __call__(self, kind: type[T], fields: tuple[object, ...], /) -> T: ...
+
+
+from_fields = cast("_FromFields", tuple.__new__)  # pyright: ignore[reportUnknownMemberType]
 """``from_fields(Bid, (bidder, bid, weight))`` creates a named tuple without calling its constructor. The constructor
 is written in Python and takes three times as long, which matters because each bid for a job needs seven named tuples.
 """

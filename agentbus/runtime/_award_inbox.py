@@ -22,14 +22,10 @@ Decided = Callable[[Inbound, int], None]
 
 
 class AwardInbox:
-    """The bidding agents of one node: ``bus.shared(AwardInbox)``.
-
-    Attributes:
-        agents: The handler of each bidding agent, by the agent's name.
-    """
+    """The bidding agents of one node: ``bus.shared(AwardInbox)``."""
 
     def __init__(self, bus: Bus) -> None:
-        self.agents: dict[str, Decided] = {}
+        self._agents: dict[str, Decided] = {}
         self._port: Port | None = None
         bus.hear(AWARD, self._receive)
         bus.hear(CANCELLATION, self._receive)
@@ -37,11 +33,11 @@ class AwardInbox:
     def join(self, port: Port, decided: Decided) -> None:
         """Pass the messages for the agent that owns `port` to `decided`."""
         self._port = self._port or port.named(port.source)
-        self.agents[port.source] = decided
+        self._agents[port.source] = decided
 
     def leave(self, name: str) -> None:
         """Refuse further awards to an agent. A second call does nothing."""
-        self.agents.pop(name, None)
+        self._agents.pop(name, None)
 
     def _receive(self, inbound: Inbound) -> None:
         frame = inbound.frame
@@ -49,7 +45,7 @@ class AwardInbox:
         for index, payload in enumerate(frame.payloads):
             try:
                 name = kind.FromString(payload).agent
-                if (decided := self.agents.get(name)) is not None:
+                if (decided := self._agents.get(name)) is not None:
                     decided(inbound, index)
                 elif inbound.reply and self._port is not None:
                     error = NoResponders(f"agent {name!r} has stopped since it made its bid")

@@ -32,7 +32,6 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._quarantine import is_quarantined
 from ..messaging._serialization import Frame, full_name
 from ..peers import PeerId
-from ._award_inbox import AwardInbox
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
@@ -85,7 +84,6 @@ class Bidder:
         "_held",
         "_host",
         "_name",
-        "_neighbors",
         "_offer",
         "_open",
         "_policy",
@@ -105,7 +103,6 @@ class Bidder:
         self._returns = full_name(spec.reply)
         self._offer = offer
         self._decisions = host.port.bus.shared(JobRecords).decisions
-        self._neighbors = host.port.bus.shared(AwardInbox).agents
         self._proposal = proposal(0.0, 0.0, host.node)  # reused, because a reply is serialized at once
         self._subject = host.port.bus.subjects.agent(host.name, AWARD)
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
@@ -131,13 +128,13 @@ class Bidder:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
         bus = self._host.port.bus
-        calls = inbound.read(call_of)
-        if len(calls) > 1 or len(self._neighbors) > 1:
-            bus.hold()  # the bids of this node share a frame
+        # The bids of this node share a frame. A lone bidder waits too, or it could close the bidding before other nodes
+        # of this process, which the buyer does not know yet, have answered.
+        bus.hold()
         source, epoch, number = frame.source, frame.epoch, frame.sequence
         # These three values are constant while this frame is handled.
         queue, at_us, quarantined = self.queue(), bus.clock_us(), self._is_quarantined()
-        for index, call in enumerate(calls):
+        for index, call in enumerate(inbound.read(call_of)):
             key = (source, epoch, number + index)
             if key not in self._open and key not in self._taken and (call.copies or not namesake):
                 decision = Decision(refusal=Refused(QUARANTINED)) if quarantined else self._consider(call, queue)

@@ -181,7 +181,7 @@ async def test_a_transaction_that_an_earlier_process_has_sent_is_no_failure(evm,
         await send(*arguments, **options)
         await send(*arguments, **options)
 
-    monkeypatch.setattr(_settlement, "said", errors.append)
+    monkeypatch.setattr(_settlement, "error_text", errors.append)
     async with market.lender(url):
         async with market.tab(url, 4):
             monkeypatch.setattr(TabsContract, "send", twice)
