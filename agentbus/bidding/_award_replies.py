@@ -44,7 +44,7 @@ class AwardCall(RequestCall):
         self._buyer.failed(self._bidder, error)
 
 
-class StreamedResult(ChunkQueue):
+class ResultStream(ChunkQueue):
     """Buffers a winner's streaming result, and reports the first chunk, which decides which bidder gets the job.
 
     Attributes:

@@ -39,7 +39,7 @@ from ..messaging._serialization import (
     serialize,
 )
 from ..peers import PeerId
-from ._award_replies import AwardCall, StreamedResult
+from ._award_replies import AwardCall, ResultStream
 from ._awarded_jobs import Deal, Winner
 from ._codec import (
     CANCELLATION,
@@ -362,7 +362,7 @@ class Delegation(RequestCall, Generic[R]):
 
     def _note_spoken(self, speaker: StreamingCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
         """Record the outcome of a streaming result, which is known only when the stream ends."""
-        error = speaker.reading.error if isinstance(speaker.reading, StreamedResult) else None
+        error = speaker.reading.error if isinstance(speaker.reading, ResultStream) else None
         if over.cancelled():
             self._note_failed("the buyer stopped reading before the reply ended")
             return
@@ -615,7 +615,7 @@ class Delegation(RequestCall, Generic[R]):
             award_call: RequestCall = AwardCall(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
-            reading = StreamedResult(self, port.bus.loop, bidder)
+            reading = ResultStream(self, port.bus.loop, bidder)
             award_call = StreamingCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
             self._speakers[bidder] = award_call
             asking = IN_TIME if timeout_s < inf else IN_PARTS
