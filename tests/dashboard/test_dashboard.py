@@ -205,6 +205,14 @@ async def test_notifications_are_posted_once_despite_a_failure_and_a_restart(tmp
     assert (tmp_path / "token").read_text().strip() not in json.dumps(posts)
 
 
+async def test_the_view_of_an_agent_adds_up_its_counters(tmp_path, url):
+    async with Node(url, realm="shop", agents=[Stock()]) as node, opened(tmp_path, url) as page:
+        await fail(node, "boat")
+        await fail(node, "oars")
+        (row,) = (await view(page, "agent?name=stock", lambda v: v["behaviors"]))["behaviors"]
+        assert (row["name"], row["handled"], row["failed"]) == ("reserve", 1, 1)
+
+
 @pytest.mark.slow
 async def test_polling_runs_only_while_somebody_watches(tmp_path, url, monkeypatch):
     monkeypatch.setattr(_network, "WATCHED_S", 0.1)

@@ -10,7 +10,7 @@ from typing import Any
 
 from ..._inspection._cause_tree import CauseTree, rows
 from ..._inspection._dead_letters import payload_text
-from ..._inspection._discovery import Service
+from ..._inspection._discovery import BehaviorTotals, Service
 from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
 from ..._lowlevel.telemetry import HistoryEntry
@@ -332,7 +332,8 @@ def _summed(instances: Iterable[Mapping[str, Any]]) -> list[Json]:
     sums: dict[str, Counter[str]] = {}
     for counted in instances:
         for name, counters in counted.items():
-            numbers = {key: value for key, value in asdict(counters).items() if not isinstance(value, str)}
+            values = counters._asdict() if isinstance(counters, BehaviorTotals) else asdict(counters)
+            numbers = {key: value for key, value in values.items() if not isinstance(value, str)}
             sums.setdefault(name, Counter()).update(numbers)
     return [{"name": name, **counts} for name, counts in sums.items()]
 
