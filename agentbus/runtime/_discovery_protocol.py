@@ -7,7 +7,7 @@ agentbus version as ``framework_version``, which versions before 0.2.0 do not se
 
 The dashboard queries all agents every two seconds. With 1,000 agents, one reply per agent would use a sixth of a CPU
 core. The dashboard therefore sends `GROUPED` as the body of its query, which makes a node describe many agents in each
-reply (`grouped_response`).
+reply (`grouped_responses`).
 
 This module does no I/O.
 
@@ -118,12 +118,25 @@ def response(
     return json.dumps(body).encode()
 
 
-def grouped_response(
-    metadata: Mapping[str, str], started: str, more: Mapping[str, object], agents: Sequence[Mapping[str, object]]
-) -> bytes:
-    """Builds a ``STATS`` reply for several agents. Each entry in `agents` has only the agent-specific fields."""
+def grouped_responses(
+    metadata: Mapping[str, str],
+    started: str,
+    more: Mapping[str, object],
+    agents: Sequence[Mapping[str, object]],
+    max_bytes: int,
+) -> Iterator[bytes]:
+    """Builds the ``STATS`` replies for several agents. Each entry in `agents` has only the agent-specific fields.
+
+    A reply is larger than `max_bytes` only if it describes a single agent.
+    """
     body = {"metadata": metadata, "started": started, "data": more, "agents": agents}
-    return json.dumps(body, check_circular=False, separators=(",", ":")).encode()
+    encoded = json.dumps(body, check_circular=False, separators=(",", ":")).encode()
+    if len(encoded) <= max_bytes or len(agents) == 1:
+        yield encoded
+        return
+    size = max(1, len(agents) * max_bytes // len(encoded))
+    for start in range(0, len(agents), size):
+        yield from grouped_responses(metadata, started, more, agents[start : start + size], max_bytes)
 
 
 def node_metadata(realm: str, node: str, epoch: int, count: int) -> dict[str, str]:

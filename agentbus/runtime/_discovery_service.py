@@ -18,7 +18,7 @@ from .._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
 from ..bidding._decision_history import DecisionHistory, written
-from ..errors import AgentBusError, PayloadTooLarge
+from ..errors import AgentBusError
 from ..messaging._causality_log import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..messaging._site_placement import site_of
@@ -34,7 +34,7 @@ from ._discovery_protocol import (
     AgentInfo,
     agent_data,
     asked,
-    grouped_response,
+    grouped_responses,
     node_metadata,
     response,
     subjects,
@@ -44,7 +44,10 @@ from ._peer_tags import tags_of
 AT_ONCE = 8
 """The number of discovery replies in one loop iteration. They take about 1 ms."""
 GROUP = 64
-"""The number of agents in a grouped reply. One such reply takes about 2 ms, and a loop iteration sends one."""
+"""The number of agents that one loop iteration describes in grouped replies. That takes about 2 ms."""
+GROUP_BYTES = 32_768
+"""The size above which a grouped reply is split. The client gives up if no reply arrives for about a second, so each
+reply must cross a slow link in that time."""
 MAX_QUESTIONS = 64
 """The number of queries that may be open. Further queries are not completed, as if they had been lost."""
 
@@ -226,18 +229,15 @@ class DiscoveryService:
                 self._roll_call.ask(names, partial(self._tell, verb, identity, reply, more))
 
     def _send_group(self, reply: str, more: Mapping[str, object], count: int, names: Sequence[str]) -> None:
-        """Sends one reply for several agents, or several replies if the broker's limit requires that."""
+        """Sends one reply for several agents, or several replies if one would be too large."""
         cells = [cell for name in names if (cell := self._cells.get(name)) is not None and not cell.ended]
         if not cells or self._transport is None:
             return
         metadata = node_metadata(self._realm, self._node, self._epoch, count)
-        with suppress(AgentBusError):  # the connection is lost
-            try:
-                self._transport.send(reply, grouped_response(metadata, self._started, more, [*map(self._entry, cells)]))
-            except PayloadTooLarge:
-                half = len(names) // 2
-                for some in (names[:half], names[half:]) if half else ():
-                    self._send_group(reply, more, count, some)
+        limit = min(GROUP_BYTES, self._transport.max_payload)
+        for body in grouped_responses(metadata, self._started, more, [*map(self._entry, cells)], limit):
+            with suppress(AgentBusError):  # the connection is lost, or one agent's entry is too large
+                self._transport.send(reply, body)
 
     def _entry(self, cell: AgentRunner) -> dict[str, object]:
         """Returns an agent's entry in a grouped reply."""

@@ -9,10 +9,10 @@ from dataclasses import replace
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from agentbus import Agent, Node, rpc
+from agentbus import Agent, Node, Refused, rpc
 from agentbus._inspection._discovery import StatisticsCensus
 from agentbus._inspection._queries import CommandConnection
-from agentbus.runtime._discovery_service import AT_ONCE, GROUP, MAX_QUESTIONS, DiscoveryResponder
+from agentbus.runtime._discovery_service import AT_ONCE, GROUP, GROUP_BYTES, MAX_QUESTIONS, DiscoveryResponder
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
@@ -71,17 +71,35 @@ async def test_questions_take_turns_and_too_many_are_left() -> None:
     assert answered.count(-1) == AT_ONCE
 
 
-@pytest.mark.parametrize(("max_payload", "replies"), [(1 << 20, 3), (12_000, 9)])
+@pytest.mark.parametrize(("max_payload", "replies"), [(1 << 20, [3]), (12_000, range(5, 10))])
 async def test_grouped_replies_describe_the_same_services_as_single_replies(max_payload, replies):
     count = 2 * GROUP + 1
     transport = MemoryTransport(MemoryBroker(max_payload=max_payload))
     async with Node(transport=transport, agents={f"a-{number}": Echo() for number in range(count)}) as node:
         await node.request(StringValue(value="x"), StringValue, to="a-7")
         link, grouped, single = CommandConnection(transport, "test", "default"), StatisticsCensus(), StatisticsCensus()
-        assert len(await link.collect("$SRV.STATS", grouped.query, timeout_s=30, census=grouped)) == replies
+        assert len(await link.collect("$SRV.STATS", grouped.query, timeout_s=30, census=grouped)) in replies
         assert len(await link.collect("$SRV.STATS", timeout_s=30, census=single)) == count
     found, expected = ([replace(each, process=None) for each in census.services()] for census in (grouped, single))
     assert grouped.complete
     assert found == expected
     assert {each.name: each.handled for each in found if each.handled} == {"a-7": 1}
     assert all(each.process.host for each in grouped.services())
+
+
+async def test_grouped_replies_are_small_enough_for_a_slow_link():
+    class Failing(Agent):
+        @rpc(StringValue, StringValue)
+        async def fail(self, text, ctx):
+            raise Refused(text.value)
+
+    agents = {f"{number}-{'x' * 50}": Failing() for number in range(GROUP)}
+    transport = MemoryTransport(MemoryBroker())
+    async with Node(transport=transport, agents=agents) as node:
+        for name in agents:
+            with pytest.raises(Refused):
+                await node.request(StringValue(value="x" * 200), StringValue, to=name)
+        link, census = CommandConnection(transport, "test", "default"), StatisticsCensus()
+        sizes = [len(body) for body in await link.collect("$SRV.STATS", census.query, timeout_s=30, census=census)]
+    assert max(sizes) <= GROUP_BYTES < sum(sizes)
+    assert {service.name for service in census.services()} == set(agents)
