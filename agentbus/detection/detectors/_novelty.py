@@ -45,7 +45,7 @@ MAX_LEARNED = 4.0
 MAX_OUTSIDE = 4.0
 """A value is clipped to this many widths outside the range, so that one glitch does not inflate the range."""
 GLITCHES = 3
-"""The number of extreme values on each side that are clipped at the end of the warm-up, when the range is known."""
+"""The number of extreme values on each side of the warm-up's range that may be treated as glitches."""
 HOURS = 24
 FEATURES = 5
 
@@ -195,15 +195,15 @@ class Novelty(UnivariateDetector):
         return z / (z + ALARM)
 
     def _warm_up(self, timestamp_s: float, x: float) -> None:
-        """Collect the first records, and then learn from them with their glitches clipped."""
+        """Collect the first records, and then learn from them with the median in place of each glitch."""
         self._first.append((timestamp_s, x))
         if len(self._first) < WARM_UP:
             return
         values = sorted(value for _, value in self._first)
         low, high = values[GLITCHES], values[-1 - GLITCHES]
-        margin = MAX_OUTSIDE * (high - low) or inf
+        margin, median = MAX_OUTSIDE * (high - low), values[WARM_UP // 2]
         for time_s, value in self._first:
-            self._learn(time_s, min(max(value, low - margin), high + margin))
+            self._learn(time_s, value if low - margin <= value <= high + margin else median)
         self._first = []
 
     def _learn(self, timestamp_s: float, x: float) -> float:

@@ -75,6 +75,16 @@ def test_novelty_reports_anomalies_after_a_glitch_in_the_warm_up(glitch, place):
     assert max(scores(Novelty(), values)[-20:]) >= 0.5
 
 
+@pytest.mark.parametrize("places", [[0], [50, 51], [0, 1, 2]])
+@pytest.mark.parametrize("amplitude", [0.0, 3.0])
+def test_novelty_reports_a_spike_soon_after_glitches_in_the_warm_up(amplitude, places):
+    values = [20 + amplitude * math.sin(n / 8) for n in range(601)]
+    values[-1] += 15
+    for place in places:
+        values[place] = -9999.0
+    assert scores(Novelty(), values)[-1] >= 0.5
+
+
 def test_novelty_reports_the_first_change_of_a_constant_stream() -> None:
     *before, change = scores(Novelty(), [4.0] * 500 + [4.5])
     assert not any(before)
