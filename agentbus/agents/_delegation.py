@@ -123,7 +123,8 @@ class DelegationMixin(Sender):
             deadline_s: the time limit for bidding and work together. The default is 5 s. If the caller is itself
                 handling a request, the limit never exceeds that request's deadline.
             bid_window_s: the time limit for bidding, at most half of the deadline. Bidding ends earlier when all known
-                bidders have answered.
+                bidders have answered. If too few bids have arrived while this node was blocked, or while a known bidder
+                is still answering its earlier calls, bidding continues up to half of the deadline.
             patience_s: how long the buyer waits for a message from the winner before it also gives the job to the next
                 best bidder. Each message from the winner restarts this wait. The default is half of the time that
                 remains until the deadline. If both agents are working on the job, the first result counts, and the

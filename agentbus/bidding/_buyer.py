@@ -265,6 +265,7 @@ class Delegation(RequestCall, Generic[R]):
             route = port.route_of_calls(self._job, message, Award, hops)
             self._tick_at(self._next())
             port.ask(route, message, self, self.timeout_s, cause)
+            self._audience.sample(self.sequence, self._time(), machine.window_s)
             if len(route.lane.payloads) >= CALLS_PER_FRAME:
                 port.bus.end_turn()
             ended = await self._ended
@@ -413,12 +414,9 @@ class Delegation(RequestCall, Generic[R]):
         """Handle a bid or a refusal."""
         bus = self._port.bus
         key = key_of(source, bus.calls.sender_epoch)
-        if key not in self._audience.known:
-            try:
-                check_name(source, "agent")
-            except SubjectError:
-                return
-            self._audience.heard(key)
+        now = self._time()
+        if not self._audience.replied(source, key, self.sequence, now):
+            return
         if bus.standings is not None and self._is_quarantined(key):
             self._note_set_aside("discarded", key, QUARANTINED)
             self.happened(Declined(key, Refused(QUARANTINED)))
@@ -429,7 +427,7 @@ class Delegation(RequestCall, Generic[R]):
                 self.happened(Declined(key, SchemaMismatch(f"the bid can't be read: {error}")))
             else:
                 self._nodes.setdefault(key, node)
-                if effects := self._machine.propose(key, bid, self._time()):
+                if effects := self._machine.propose(key, bid, now):
                     self._apply(effects)
         elif kind == FAILURE_TYPE:
             self.happened(Declined(key, as_error(payload)))
@@ -522,7 +520,9 @@ class Delegation(RequestCall, Generic[R]):
         while self._last_message_s:
             winner, last_message_s = self._last_message_s.popitem()
             self._machine.handle(Heard(winner), last_message_s)
-        self.happened(Tick())
+        now = self._time()
+        self._machine.extend(now, partial(self._audience.is_behind, self.sequence))
+        self._apply(self._machine.handle(Tick(), now))
         self._tick_at(self._next())
 
     def _check(self, bidder: str, now: float) -> None:

@@ -19,7 +19,7 @@ branches. R. G. Smith, "The Contract Net Protocol", IEEE Transactions on Compute
 
 from __future__ import annotations
 
-from collections.abc import Collection, KeysView, Mapping, Sequence
+from collections.abc import Callable, Collection, KeysView, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
@@ -191,13 +191,14 @@ class Negotiation:
         value: The maximum that the buyer pays.
         expected: The names of the known bidders. If there are none, bidding lasts for the whole window.
         now: The current time in seconds.
-        window_s: The maximum time for bidding. It is limited to half of `deadline_s`.
+        window_s: The time for bidding, unless `extend` is called. It is limited to half of `deadline_s`.
         deadline_s: The total time for bidding and doing the job.
         patience_s: How long a winner may be silent before the next best bidder also gets the job. The default is half
             of the remaining time.
 
     Attributes:
         phase: The current phase.
+        window_s: The length of the bid window.
         answered: The agents that have replied to the call.
         refusals: The reason of each agent that made no valid bid, by name.
         failures: The error of each winner that failed, by name.
@@ -223,8 +224,9 @@ class Negotiation:
         self._awaited = set(expected)
         self._deadline_s = deadline_s
         self._ends_s = now + deadline_s
-        self._window_s = min(window_s, deadline_s * BIDDING)
-        self._closes_s = now + self._window_s
+        self.window_s = min(window_s, deadline_s * BIDDING)
+        self._closes_s = now + self.window_s
+        self._latest_close_s = now + deadline_s * BIDDING
         self._patience_s = patience_s
         self._proposers: dict[str, None] = {}
         self._twice: set[str] = set()
@@ -257,6 +259,18 @@ class Negotiation:
         if self.phase == "doing":
             return min((self._ends_s, *self._until.values()))
         return None
+
+    def extend(self, now: float, is_behind: Callable[[str, float], bool]) -> None:
+        """Continue bidding for another window, if there are too few bids while the buyer or a bidder is overloaded.
+
+        Args:
+            is_behind: Returns whether a bidder has answered earlier calls since the given time.
+        """
+        if self.phase != "bidding" or now < self._closes_s or len(self._bids) >= self._rule.winners:
+            return
+        blocked = now - self._closes_s > self.window_s / 4  # The buyer may not have read the bids yet.
+        if blocked or any(is_behind(bidder, self._closes_s - self.window_s) for bidder in self._awaited):
+            self._closes_s = min(now + self.window_s, self._latest_close_s)
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """Handle an event, and return its effects."""
@@ -343,7 +357,7 @@ class Negotiation:
             refusals = self._by_name(self.refusals)
             reasons = "; ".join(f"{name}: {why}" for name, why in list(refusals.items())[:3])
             silence = "no other agent answered" if ranked else "no agent answered"
-            silence += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
+            silence += f" within {self.window_s:g} s. Increase bid_window_s= to wait longer for bids."
             return self._end(NoBids(f"{few}: {reasons or silence}", refusals=refusals))
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")

@@ -8,6 +8,8 @@ from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, Any
 
+from .._subjects import check_name
+from ..errors import SubjectError
 from ._decision_history import DecisionHistory
 from ._weighted_negotiation import key_of, name_of
 
@@ -40,6 +42,7 @@ class JobRecords:
         self.audiences: dict[str, KnownBidders] = {}
         self.at_work: dict[str, list[Delegation[Any]]] = {}
         self.awards_by_name = False
+        bus.calls.late_reply = self._note_late_reply
 
     @cached_property
     def rng(self) -> Random:
@@ -86,6 +89,15 @@ class JobRecords:
             if not buyer or buyer == delegation.buyer:
                 delegation.heard(key)
 
+    def _note_late_reply(self, sequence: int, sender: str) -> None:
+        """Record a reply that arrived after its job had ended."""
+        key, now = key_of(sender, self._bus.calls.sender_epoch), self._bus.loop.time()
+        for audience in self.audiences.values():
+            if sequence == audience.sampled_call and now < audience.sampled_until_s:
+                audience.replied(sender, key, sequence, now)
+            elif key in audience.progress:
+                audience.progress[key] = sequence, now
+
 
 @dataclass(slots=True)
 class KnownBidders:
@@ -99,13 +111,20 @@ class KnownBidders:
         seen: The value that the peer view returned.
         lives: The bidders in the peer view. The set is replaced on each update.
         known: The agents that have replied before.
+        progress: For each agent, the sequence number of the call that it last answered, and the time of that reply.
         names: The plain names in the last result of `expected`.
+        sampled_call, sampled_until_s: The sequence number of one recent call, and the end of its bid window. Replies to
+            this call make a bidder known even after the job has ended. Otherwise a bidder whose replies take longer
+            than a whole job would never be waited for.
     """
 
     looked_s: float = float("-inf")
     seen: object = None
     lives: frozenset[str] = field(default_factory=frozenset[str])
     known: dict[str, None] = field(default_factory=dict[str, None])
+    progress: dict[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]])
+    sampled_call: int = -1
+    sampled_until_s: float = float("-inf")
     names: frozenset[str] = field(default_factory=frozenset[str], init=False)
     _silent: set[str] = field(default_factory=set[str])
     _expected: frozenset[str] | None = None
@@ -132,6 +151,29 @@ class KnownBidders:
         self._silent.discard(name)
         if len(self.known) < REMEMBER:
             self.known[name] = None
+
+    def replied(self, name: str, key: str, sequence: int, now: float) -> bool:
+        """Record that an agent has replied to the call with this sequence number. Returns whether its name is valid."""
+        if key not in self.known:
+            try:
+                check_name(name, "agent")
+            except SubjectError:
+                return False
+            self.heard(key)
+            if len(self.progress) >= 2 * REMEMBER:
+                self.progress.clear()
+        self.progress[key] = sequence, now
+        return True
+
+    def sample(self, sequence: int, now: float, window_s: float) -> None:
+        """Make this call the sampled call, unless the bid window of the previous one is still open."""
+        if now >= self.sampled_until_s:
+            self.sampled_call, self.sampled_until_s = sequence, now + window_s
+
+    def is_behind(self, sequence: int, key: str, since_s: float) -> bool:
+        """Return whether an agent was still answering calls that precede this sequence number after `since_s`."""
+        last = self.progress.get(key)
+        return last is not None and last[0] < sequence and last[1] > since_s
 
     def missed(self, names: Collection[str]) -> None:
         """Record that these agents did not reply."""

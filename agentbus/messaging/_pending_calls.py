@@ -42,6 +42,7 @@ class CallRegistry:
         left: The ports of calls that were abandoned before their reply, by number. The oldest are forgotten.
         unheard: Handles "no responders" for frames that are not requests.
         unsigned: Called for each call that has had no heartbeat when a check first finds it.
+        late_reply: Called with the sequence number and the sender of each reply to a call that has ended.
         sender_epoch: The epoch of the node whose frame of replies is being handled.
         looks: Whether a check is scheduled. A check schedules the deadlines of the calls since the previous one.
     """
@@ -57,6 +58,7 @@ class CallRegistry:
         self.meant: Callable[[str], str] = lambda _: ""
         self.elsewhere: Callable[[], str] = str
         self.unsigned: Callable[[RequestCall], None] = lambda _: None
+        self.late_reply: Callable[[int, str], None] = lambda *_: None
         self.left: dict[int, ControlPort] = {}
         self.unheard = NoResponderTracker(deadlines)
 
@@ -98,7 +100,7 @@ class CallRegistry:
             self.left[call.sequence] = call.port
 
     def answered(self, frame: Frame, key: bytes = b"") -> int:
-        """Handle a frame of whole replies, which `key` has signed. Late replies are ignored.
+        """Handle a frame of whole replies, which `key` has signed. Late replies go to `late_reply`.
 
         Returns:
             The number of replies that were ignored because their request went to another agent.
@@ -109,8 +111,8 @@ class CallRegistry:
         for sequence, source, payload in zip(frame.answers, sources, frame.payloads, strict=False):
             call = calls.get(sequence)
             if call is None:
-                continue
-            if call.of and call.of != source:
+                self.late_reply(sequence, source)
+            elif call.of and call.of != source:
                 strangers += 1
             else:
                 if key:

@@ -308,6 +308,26 @@ def test_when_more_are_silent_at_once_than_can_be_replaced_all_are_waited_for() 
 # -- whom to wait for --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize(("now", "behind", "closes_s"), [(0.5, False, 0.5), (0.5, True, 1.0), (0.75, False, 1.25)])
+def test_bidding_continues_if_a_bidder_is_behind_or_the_buyer_was_blocked(now, behind, closes_s):
+    machine = Negotiation(lowest_bid(), value=None, expected=["a"], now=0.0, window_s=0.5, deadline_s=4.0)
+    machine.extend(now, lambda *_: behind)
+    assert machine.next_deadline() == closes_s
+
+
+def test_bidding_never_continues_beyond_half_of_the_deadline():
+    machine = Negotiation(lowest_bid(), value=None, expected=["a"], now=0.0, window_s=0.5, deadline_s=1.5)
+    machine.extend(0.5, lambda *_: True)
+    assert machine.next_deadline() == 0.75
+
+
+def test_bidding_does_not_continue_if_there_is_a_bid():
+    machine = Negotiation(lowest_bid(), value=None, expected=["a", "b"], now=0.0, window_s=0.5, deadline_s=4.0)
+    machine.handle(Proposed(Bid("a", 1.0, 0.0)), 0.1)
+    machine.extend(0.5, lambda *_: True)
+    assert machine.next_deadline() == 0.5
+
+
 def test_who_has_answered_is_expected_and_who_was_silent_is_not_until_it_is_heard() -> None:
     known = KnownBidders()
     assert known.expected() == set()
