@@ -163,7 +163,8 @@ PAGES: Mapping[str, Page] = {
             "agentbus.deals:Contract",
         ),
         "An award rule chooses the winning bid and the price, as in "
-        "`ctx.delegate(job, Result, award=second_price())`. A strategy calculates the bid of a competitive agent.",
+        "`ctx.delegate(job, Result, award=second_price())`. A strategy calculates the bid of a competitive agent. "
+        "Import the rules from `agentbus.awards`, and the strategies from `agentbus.policies`.",
     ),
     "middleware": Page(
         "Middleware",
