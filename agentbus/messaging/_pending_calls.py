@@ -58,7 +58,7 @@ class CallRegistry:
         self.meant: Callable[[str], str] = lambda _: ""
         self.elsewhere: Callable[[], str] = str
         self.unsigned: Callable[[RequestCall], None] = lambda _: None
-        self.late_reply: Callable[[int, str], None] = lambda *_: None
+        self.late_reply: Callable[[int, str], None] = lambda _sequence, _sender: None
         self.left: dict[int, ControlPort] = {}
         self.unheard = NoResponderTracker(deadlines)
 
