@@ -122,9 +122,9 @@ class KnownBidders:
     seen: object = None
     lives: frozenset[str] = field(default_factory=frozenset[str])
     known: dict[str, None] = field(default_factory=dict[str, None])
-    progress: dict[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]])
-    sampled_call: int = -1
-    sampled_until_s: float = float("-inf")
+    progress: dict[str, tuple[int, float]] = field(default_factory=dict[str, tuple[int, float]], init=False)
+    sampled_call: int = field(default=-1, init=False)
+    sampled_until_s: float = field(default=float("-inf"), init=False)
     names: frozenset[str] = field(default_factory=frozenset[str], init=False)
     _silent: set[str] = field(default_factory=set[str])
     _expected: frozenset[str] | None = None
