@@ -5,6 +5,7 @@ A capability imports only public names, this package and the shared helpers, whi
 
 * Per-node state: `node_local`, and `bus_of` for the node's clock, subjects and guard.
 * Sending: a `Speaker` is a `Node` or a `Context`, and `port_of` returns the object that sends its messages.
+* The realm of a function that takes a node or a context: `transport_and_realm` and `accepts_node`.
 * The verified origin of a message: `is_from_node` and `is_from_own_node`.
 * The lifecycle of agents and nodes: `is_hosted`, `create_once`, `current_instance`, `NodeExtension` and `HealingHooks`.
 * Type names and serialization: `full_name`, `serialize` and `parse_json`.
@@ -23,6 +24,7 @@ from ..agents._cross_thread_calls import in_loop
 from ..agents._handler_context import bus_of
 from ..agents._healing_hooks import HealingHooks
 from ..agents._message_origin import is_from_node, is_from_own_node
+from ..agents._realm_argument import DEFAULT_REALM, accepts_node, transport_and_realm
 from ..agents._request_and_gather import Speaker
 from ..agents._send_argument_validation import pair_of
 from ..messaging._bus import Bus
@@ -38,6 +40,7 @@ from ._reports import record_activity, report_wait
 from ._speakers import Handling, TaggedSpeaker, logger_of, node_local, port_of
 
 __all__ = [
+    "DEFAULT_REALM",
     "AnswerControl",
     "Bus",
     "Executor",
@@ -48,6 +51,7 @@ __all__ = [
     "Speaker",
     "TaggedSpeaker",
     "Withdrawal",
+    "accepts_node",
     "bus_of",
     "create_once",
     "current_instance",
@@ -74,4 +78,5 @@ __all__ = [
     "set_default_name",
     "site_of",
     "traced",
+    "transport_and_realm",
 ]

@@ -14,6 +14,8 @@ from functools import partial
 
 from .._support._storage_defaults import FOREVER, FORGOTTEN_S, ONE, REPLICAS, STORAGE_S, default
 from .._support._subjects import check_name
+from ..agents._realm_argument import FallbackRealm, transport_and_realm
+from ..agents._request_and_gather import Speaker
 from ..errors import ConfigurationError, Conflict, StorageFailed
 from ..transports._domains import storage_timeout_s, uplink_hint
 from ..transports._interface import (
@@ -39,6 +41,7 @@ HEADER_ROOM = 1024
 """Bytes of the broker's largest message that are left for headers."""
 LOOK_S = 1.0
 """Seconds after which a listing checks whether the last entry that it waits for still exists."""
+_BARE_REALM = FallbackRealm("agentbus")
 
 
 class Bucket:
@@ -76,10 +79,10 @@ class Bucket:
     @classmethod
     async def open(
         cls,
-        transport: Transport,
+        transport: Speaker | Transport,
         name: str,
         *,
-        realm: str = "agentbus",
+        realm: str = _BARE_REALM,
         history: int = ONE,
         replicas: int = REPLICAS,
         max_bytes: int = MAX_BYTES,
@@ -91,9 +94,10 @@ class Bucket:
         """Open the bucket, and create it if it does not exist.
 
         Args:
-            transport: `Context.transport` or `Node.transport`.
+            transport: A `Node` or a `Context`.
             name: A name that matches ``[A-Za-z0-9_-]+``. Each realm has separate buckets.
-            realm: The name of the realm, usually `Context.realm`.
+            realm: By default, the realm of the node or context. If you pass a bare transport instead, the default is
+                ``agentbus``.
             history: The number of revisions to keep of each key, 1 to 64.
             replicas: The number of copies in a cluster, 1 to 5. By default, a new bucket gets three, or as many as the
                 servers can hold. The default does not change an existing bucket, but an explicit number adds replicas
@@ -116,6 +120,7 @@ class Bucket:
         """
         if not 1 <= history <= 64:
             raise ConfigurationError(f"history={history} is out of range. A bucket keeps 1 to 64 revisions of a key")
+        transport, realm = transport_and_realm(transport, realm)
         full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
         transport = await transport_for(transport, realm, name, site)
         timeout_s = storage_timeout_s(transport, timeout_s)

@@ -14,7 +14,7 @@ from typing import get_args
 from unicodedata import normalize
 from weakref import WeakKeyDictionary
 
-from ..._lowlevel import Bus, node_local, site_of
+from ..._lowlevel import Bus, accepts_node, node_local, site_of
 from ..._lowlevel.storage import JournalStore, TurnContext, check_writable, get_confirmed
 from ..._model_and_tool_metrics import metered_turn
 from ..._support._storage_defaults import default
@@ -209,11 +209,15 @@ async def _delete_temporary(ctx: Context, name: str, *, interrupted: bool) -> No
                 journal = await node_local(ctx, JournalStore).journal(ctx.me, ctx.message_id)
                 if (await journal.read()).ended is None:
                     return
-            await delete_session(ctx.transport, ctx.realm, ctx.me, name)
+            await delete_session(ctx, ctx.me, name)
 
 
+@accepts_node
 async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> tuple[SessionInfo, ...]:
-    """Return the sessions of one agent or of all agents, most recently used first. Raises `StorageFailed`."""
+    """Return the sessions of one agent or of all agents, most recently used first. Raises `StorageFailed`.
+
+    Pass a `Node` or a `Context` in place of `transport` and `realm`, as in ``list_sessions(node)``.
+    """
     bucket = await _bucket(transport, realm)
     found: list[SessionInfo] = []
     for entry in await bucket.entries(f"{agent}.{PLACE}.*"):
@@ -223,8 +227,11 @@ async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> t
     return tuple(sorted(found, key=lambda each: -each.changed_s))
 
 
+@accepts_node
 async def read_session(transport: Transport, realm: str, agent: str, name: str) -> Sequence[Said] | None:
     """Return the messages of a session, oldest first, or None if it does not exist. A running turn is not disturbed.
+
+    Pass a `Node` or a `Context` in place of `transport` and `realm`, as in ``read_session(node, agent, name)``.
 
     Raises:
         CheckpointInvalid: The stored data is damaged, or was written by a later release of agentbus.
@@ -244,9 +251,11 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
     return None
 
 
+@accepts_node
 async def delete_session(transport: Transport, realm: str, agent: str, name: str) -> bool:
     """Delete a session with its branches and attachments, and return whether the session existed.
 
+    Pass a `Node` or a `Context` in place of `transport` and `realm`, as in ``delete_session(node, agent, name)``.
     A turn that is still using the session gets the error `SessionLost`.
 
     Raises:
