@@ -18,7 +18,7 @@ from ..agents._handler_context import Context
 from ..approvals import Question
 from ..errors import ContentFailed, Refused, StorageFailed, error_text
 from ..hire._provider import MAX_PROGRAM
-from ..hire._sandbox import Outcome, require_wasmtime, run_wasm
+from ..hire._sandbox import FEATURES, Outcome, require_wasmtime, run_with_seed
 from ..users import claim_of
 from ._codec import ProgramOutput, ReleaseOutput, RunAtData
 from ._owner_folder import OwnerFolder
@@ -41,14 +41,18 @@ class ApprovedPrograms:
         self._folder = folder
         self._turn = asyncio.Lock()
 
-    async def run(self, address: str, ctx: Context) -> ProgramOutput:
+    async def run(self, request: RunAtData, ctx: Context) -> ProgramOutput:
         """Return the program's result after both approvals. Raises `Refused` if an approver rejects either."""
+        address, features = request.program, sorted(set(request.features))
+        if not set(features) <= set(FEATURES):
+            raise Refused(f"{ctx.me} supports only the options {' and '.join(FEATURES)}. Leave the others out")
         await _read_program(address, ctx)  # Nobody should be asked about a program that cannot be fetched.
-        await self._approval("program", RunAtData(program=address), ctx, program=address)
+        await self._approval("program", RunAtData(program=address, features=features), ctx, program=address)
         async with self._turn:
             program = await _read_program(address, ctx)
             try:
-                outcome = await ctx.work(run_wasm, program, *self._arguments, process=True)
+                # The seed is constant. Bytes derived from the table would look harmless, but confirm a guess of it.
+                outcome = await ctx.work(run_with_seed, program, *self._arguments, features, b"", process=True)
             except Exception as error:  # Even the kind of error may depend on the table.
                 outcome = Outcome(trap=f"{type(error).__name__}: {error_text(error)}")
         try:

@@ -6,13 +6,23 @@ from math import inf
 
 from .._lowlevel import Speaker
 from .._support._validation import check_duration, number, shown, text
-from ..errors import ConfigurationError, HandlerFailed
-from ._codec import ProgramOutput, RunAtData
+from ..errors import ConfigurationError, HandlerFailed, Refused
+from ..hire._sandbox import feature_names
+from ._codec import DataOffer, DescribeData, ProgramOutput, RunAtData
 
 DEADLINE_S = 86_400.0
+OFFER_S = 30.0
 
 
-async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DEADLINE_S) -> bytes:
+async def run_at(
+    node: Speaker,
+    program: str,
+    *,
+    to: str,
+    deadline_s: float = DEADLINE_S,
+    fixed_clock: bool = False,
+    seeded_random: bool = False,
+) -> bytes:
     """Run a WebAssembly program on the table of a `TableOwner`, and return the program's standard output.
 
     The program must be a WASI command module. It reads the table as CSV from its standard input, and its output is
@@ -37,9 +47,13 @@ async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DE
         program: The program's address in the content store, as returned by ``node.content.put``.
         to: The owner's name.
         deadline_s: How many seconds the run and both approvals may take together.
+        fixed_clock: Give the program a clock that stands still. See `agentbus.hire.run_wasm`.
+        seeded_random: Give the program random bytes, as Rust's ``HashMap`` needs. The bytes are the same in every run,
+            so they reveal nothing about the table. They are useless for keys, and for noise that protects privacy.
 
     Raises:
         Refused: The owner's terms do not allow the program, or an approver has rejected the program or its result.
+            An owner of an earlier release is not sent a program with `fixed_clock` or `seeded_random`.
         HandlerFailed: The program has failed, and an approver has allowed you to see the cause. The error's
             `error_type` is ``"Trap"``.
         DeadlineExceeded: An approval was not given in time, or the owner has stopped responding.
@@ -49,7 +63,14 @@ async def run_at(node: Speaker, program: str, *, to: str, deadline_s: float = DE
     if not 0 < number("deadline_s", deadline_s) < inf:
         raise ConfigurationError(f"deadline_s={shown(deadline_s)} is invalid. Use seconds above 0")
     check_duration("deadline_s", deadline_s)
-    reply = await node.request(RunAtData(program=program), ProgramOutput, to=text("to", to), timeout_s=deadline_s)
+    to, features = text("to", to), feature_names(fixed_clock=fixed_clock, seeded_random=seeded_random)
+    if features:  # An earlier release would ignore them, and the program would fail only after both approvals.
+        offer = await node.request(DescribeData(), DataOffer, to=to, timeout_s=min(deadline_s, OFFER_S))
+        if offer.programs and not set(features) <= set(offer.program_features):
+            raise Refused(f"{to} does not support {' and '.join(features)}. Ask its owner to upgrade agentbus")
+    reply = await node.request(
+        RunAtData(program=program, features=features), ProgramOutput, to=to, timeout_s=deadline_s
+    )
     if reply.failure:
         raise HandlerFailed(f"the program has failed at {to}: {reply.failure}", error_type="Trap")
     return reply.output

@@ -16,6 +16,7 @@ from .._support._validation import count, shown
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, ConfigurationError, Refused
+from ..hire._sandbox import FEATURES
 from ._ask import combined
 from ._budget_owner import BudgetOwner
 from ._codec import (
@@ -143,6 +144,7 @@ class TableOwner(BudgetOwner):
             left=self._left(),
             edition=terms.edition,
             programs=self._programs is not None,
+            program_features=FEATURES,
             rows_per_person=terms.rows_per_person,
         )
 
@@ -162,7 +164,7 @@ class TableOwner(BudgetOwner):
         async with self._admitted(ctx):
             if self._programs is None:
                 raise Refused(f"{ctx.me} runs no programs, because its terms name no approvers. Ask for a statistic")
-        output = await self._programs.run(request.program, ctx)
+        output = await self._programs.run(request, ctx)
         await self._lease.check(ctx)  # The approvals may have taken a day.
         return output
 

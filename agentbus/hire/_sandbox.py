@@ -129,11 +129,23 @@ def run_wasm(
         ConfigurationError: An argument is invalid, or the extra ``wasm`` is not installed.
         MemoryError: This process cannot provide the memory for the run. The module is not at fault.
     """
+    features = feature_names(fixed_clock=fixed_clock, seeded_random=seeded_random)
+    return run_with_seed(module, stdin, fuel, memory, max_output, features, stdin)
+
+
+def feature_names(*, fixed_clock: bool, seeded_random: bool) -> list[str]:
+    return [name for name, wanted in zip(FEATURES, (fixed_clock, seeded_random), strict=True) if wanted]
+
+
+def run_with_seed(
+    module: bytes, stdin: bytes, fuel: int, memory: int, max_output: int, features: list[str], seed: bytes
+) -> Outcome:
+    """Like `run_wasm`, but the random bytes depend only on `seed`."""
     check_bytes("module", module)
     check_bytes("stdin", stdin)
     fuel, memory = check_amount("fuel", fuel, 1), check_amount("memory", memory, 1)
     system = _System(bytes(stdin), check_amount("max_output", max_output, 0), FREE_CALLS + fuel // CALL_FUEL)
-    calls = system.calls(fixed_clock=fixed_clock, seeded_random=seeded_random)
+    calls = system.calls(features, bytes(seed))
     require_wasmtime()
     with _LOCK:
         if trap := _run(bytes(module), system, calls, fuel, memory):
@@ -282,7 +294,7 @@ class _System:
         self._refused = ""
         self._seed = b""
 
-    def calls(self, *, fixed_clock: bool, seeded_random: bool) -> _Calls:
+    def calls(self, features: list[str], seed: bytes) -> _Calls:
         """Return each call with its number of arguments."""
         succeed = partial(_constant, 0)
         calls: _Calls = {
@@ -297,13 +309,13 @@ class _System:
             "fd_write": (self._write, 4),
             "proc_exit": (self._exit, 1),
         }
-        if fixed_clock:
+        if "fixed_clock" in features:
             calls |= {
                 "clock_res_get": (partial(self._clock, 1), 2),
                 "clock_time_get": (partial(self._clock, CLOCK_NS), 3),
             }
-        if seeded_random:
-            self._seed = hashlib.sha256(self._stdin).digest()
+        if "seeded_random" in features:
+            self._seed = hashlib.sha256(seed).digest()
             calls["random_get"] = (self._random, 2)
         return calls
 

@@ -9,6 +9,7 @@ from agentbus import DeadlineExceeded, HandlerFailed, Refused
 from agentbus.data import run_at
 from agentbus.data._codec import ReleaseOutput, RunAtData
 from agentbus.data._owner_folder import read_output, read_records
+from agentbus.hire import run_wasm
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     AnswerReply,
@@ -18,7 +19,7 @@ from agentbus.security.approvals import (
     answer_to,
     signed_answer,
 )
-from tests.hire.market import ECHO, program
+from tests.hire.market import ECHO, RANDOM, program
 
 from .owners import asker, owner
 
@@ -110,3 +111,22 @@ async def test_a_program_does_not_run_without_permission(tmp_path):
             await run_at(node, address, to="north", deadline_s=0.2)
         await waiting(node, 0)
     assert not (tmp_path / "north" / "outputs").exists()
+
+
+async def test_a_program_gets_a_clock_and_random_bytes_that_do_not_depend_on_the_table(tmp_path):
+    clock = program(
+        "(drop (call $f (i32.const 0) (i64.const 0) (i32.const 16))) (call $put (i32.const 8))",
+        '(import "wasi_snapshot_preview1" "clock_time_get" (func $f (param i32 i64 i32) (result i32)))',
+    )
+    async with owner(tmp_path, table=TABLE, approvers=[ANNA.public]), asker(tmp_path) as node:
+
+        async def run(module, **options):
+            running = asyncio.create_task(run_at(node, await node.content.put(module), to="north", **options))
+            call, _ = await decide(node, True)
+            assert RunAtData.FromString(call.payload).features == list(options)
+            await decide(node, True)
+            return await running
+
+        assert await run(RANDOM, seeded_random=True) == run_wasm(RANDOM, b"", seeded_random=True).output
+        assert await run(RANDOM, fixed_clock=True) == bytes(16)
+        assert int.from_bytes(await run(clock, fixed_clock=True), "little") == 946_684_800 * 10**9

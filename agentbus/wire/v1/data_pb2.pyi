@@ -26,7 +26,7 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "program_features")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,7 @@ class DataOffer(_message.Message):
     PROGRAMS_FIELD_NUMBER: _ClassVar[int]
     ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
     ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
+    PROGRAM_FEATURES_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
     budget: int
@@ -43,7 +44,8 @@ class DataOffer(_message.Message):
     programs: bool
     assembly: str
     rows_per_person: int
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ...) -> None: ...
+    program_features: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., program_features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AskStatistic(_message.Message):
     __slots__ = ("kind", "column", "step", "where", "millionths", "columns", "rows_per_person")
@@ -86,10 +88,12 @@ class OverlapPoints(_message.Message):
     def __init__(self, asked: _Optional[bytes] = ..., owned: _Optional[bytes] = ...) -> None: ...
 
 class RunAtData(_message.Message):
-    __slots__ = ("program",)
+    __slots__ = ("program", "features")
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     program: str
-    def __init__(self, program: _Optional[str] = ...) -> None: ...
+    features: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, program: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReleaseOutput(_message.Message):
     __slots__ = ("id",)

@@ -224,6 +224,12 @@ def _configure_run(parser: ArgumentParser) -> None:
         metavar="TIME",
         help="how long to wait until the program and its output are approved (default: 1d)",
     )
+    parser.add_argument("--fixed-clock", action="store_true", help="give the program a clock that stands still")
+    parser.add_argument(
+        "--seeded-random",
+        action="store_true",
+        help="give the program predictable random bytes, as Rust's HashMap needs",
+    )
     _add_asker(parser, None)
 
 
@@ -242,7 +248,14 @@ async def _run(arguments: Namespace) -> None:
     async with _node(arguments) as node:
         address = await node.content.put(module)
         output.note(f"sending {address} to {arguments.to}, where the program and then its output need approval")
-        result = await run_at(node, address, to=arguments.to, deadline_s=arguments.deadline)
+        result = await run_at(
+            node,
+            address,
+            to=arguments.to,
+            deadline_s=arguments.deadline,
+            fixed_clock=arguments.fixed_clock,
+            seeded_random=arguments.seeded_random,
+        )
     if arguments.json:
         output.record({"program": address, **output_as_json(result)})
     elif output.on_terminal():
