@@ -4,7 +4,7 @@ counters are conflict-free replicated data types (CRDTs), so the copies converge
 also called *entries*: a `Note` for each key, and a `Tally` for each node's part of a counter.
 
 * `Blackboard` is the agent. Host one on each node, under the team's name. See docs/guides/gossip.md.
-* `Seat` gives a policy access to the board while the policy shares its knowledge. `Watch` follows changes.
+* `Seat` gives an agent access to the board. `Watch` follows changes.
 * `Board`, `Note`, `Tally` and `Stamp` are the mergeable state (join-semilattices), and need no network.
 * `Gossip` is the state machine that decides which messages to send.
 """

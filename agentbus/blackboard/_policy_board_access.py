@@ -1,9 +1,10 @@
-"""Read, write and watch a team's board on behalf of a policy, for as long as the policy shares its knowledge."""
+"""Read, write and watch a team's board. A bidding policy can restrict this access."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from math import isfinite
 from types import TracebackType
 from typing import Protocol, Self
@@ -34,29 +35,34 @@ class BoardHost(Protocol):
 
 
 class Seat:
-    """Gives one behavior of an agent access to the board. Get a seat from `Blackboard.seat`.
+    """Gives an agent access to the board. Get a seat from `Blackboard.seat`.
 
-    A seat is *open* while the behavior's bidding policy allows sharing, that is, while
+    An ordinary seat is always *open*. The seat of a bidding method is open while its policy shares, that is, while
     ``agent.policy(behavior).shares`` is true. Each method checks this, and raises `NotSharing` if the seat is closed.
 
     Only the seat checks the policy. Code in the same process can bypass the seat, and read the board directly.
     """
 
-    __slots__ = ("_agent", "_behavior", "_host")
+    __slots__ = ("_host", "_policy", "_whose")
 
-    def __init__(self, host: Callable[[], BoardHost], agent: Agent, behavior: str) -> None:
-        agent.policy(behavior)  # Fail early. Each call looks up the policy again, because a restart replaces it.
+    def __init__(self, host: Callable[[], BoardHost], agent: Agent | None = None, behavior: str | None = None) -> None:
         self._host = host
-        self._agent = agent
-        self._behavior = behavior
+        self._whose = "any agent" if agent is None else type(agent).__name__
+        self._policy = None
+        if behavior is not None:
+            if agent is None:
+                raise TypeError(f"blackboard: the behavior {behavior!r} has no agent. Write seat(self, {behavior!r}).")
+            self._whose += f".{behavior}"
+            self._policy = partial(agent.policy, behavior)
+            self._policy()  # Fail early. Each call looks up the policy again, because a restart replaces it.
 
     def __repr__(self) -> str:
         return f"<Seat of {self._whose}, {'open' if self.open else 'closed'}>"
 
     @property
     def open(self) -> bool:
-        """Whether the behavior's bidding policy currently allows access to the board."""
-        return self._agent.policy(self._behavior).shares
+        """Whether the seat currently gives access to the board."""
+        return self._policy is None or self._policy().shares
 
     # -- notes -----------------------------------------------------------------------------------------------------
 
@@ -119,10 +125,6 @@ class Seat:
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
-    @property
-    def _whose(self) -> str:
-        return f"{type(self._agent).__name__}.{self._behavior}"
-
     def _board(self) -> Board:
         return self._here().machine.board
 
@@ -131,8 +133,8 @@ class Seat:
         return self._host()
 
     def _check(self) -> None:
-        if not self.open:
-            word = self._agent.policy(self._behavior).word
+        if self._policy is not None and not self.open:
+            word = self._policy().word
             raise NotSharing(
                 f"{self._whose} is {word} and does not share its knowledge: it can't use its team's board; write "
                 "shares=True in its decorator, or, if shares= is not given, set its weight below 0.5"

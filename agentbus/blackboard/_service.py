@@ -65,12 +65,12 @@ class Blackboard(Agent):
 
     # -- for other agents of this node ---------------------------------------------------------------------------------
 
-    def seat(self, agent: Agent, behavior: str) -> Seat:
-        """Return a `Seat` through which `agent` can read and write the board.
+    def seat(self, agent: Agent | None = None, behavior: str | None = None) -> Seat:
+        """Return a `Seat` for reading and writing the board. You may create it before the board has started.
 
-        `behavior` is the name of a method of `agent` that has a bidding policy, such as `@cooperative`. The seat can be
-        used only while ``agent.policy(behavior).shares`` is true. You may create a seat before the board has started.
-        Raises `AgentNotFound` if the agent has no method of that name with a bidding policy.
+        Without `behavior`, the seat is always open. To tie the seat to a bidding policy such as `@cooperative`, pass
+        the agent and the name of its bidding method. The seat is then open only while ``agent.policy(behavior).shares``
+        is true. Raises `AgentNotFound` if the agent has no method of that name with a bidding policy.
         """
         return Seat(self._present, agent, behavior)
 

@@ -454,3 +454,31 @@ def events(seed: int) -> list[str]:
 
 def test_a_seed_replays_it() -> None:
     assert events(12) == events(12)
+
+
+class Tallier(Agent):
+    def __init__(self, board: Blackboard) -> None:
+        self.notes = board.seat(self)
+
+    @on(Delivery)
+    async def count(self, job: Delivery, ctx: Context) -> None:
+        self.notes.add("delivered")
+        self.notes.put("last", job.number)
+
+
+def test_an_agent_without_a_bidding_method_shares_the_board() -> None:
+    async def scenario(sim: Simulation) -> None:
+        other, courier = await join(sim, "anna")
+        board = Blackboard(local())
+        node = await sim.node("desk", agents={"membership": Membership(members()), TEAM: board, "desk": Tallier(board)})
+        async with other.seat().watch() as changes:
+            await node.send(Delivery(number=7), to="desk")
+            assert await changes.next(timeout_s=30.0) == ("last", 7)
+        await sim.until(lambda: courier.notes.count("delivered") == 1)
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_a_seat_for_a_behavior_needs_its_agent() -> None:
+    with pytest.raises(TypeError, match=r"Write seat\(self, 'deliver'\)"):
+        Blackboard().seat(behavior="deliver")
