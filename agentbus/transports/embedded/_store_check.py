@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import json
+import mmap
 import os
 import secrets
 import shutil
@@ -123,7 +124,7 @@ async def _temporary_server(data: Path) -> AsyncGenerator[tuple[NatsTransport, P
 
 async def _check_block(transport: NatsTransport, streams: Path, block: Path) -> BadBlock | None:
     try:
-        content = await asyncio.to_thread(block.read_bytes)
+        content = await asyncio.to_thread(_read_block, block)
     except FileNotFoundError:  # A running server has removed the block.
         return None
     except OSError as error:
@@ -138,9 +139,16 @@ async def _check_block(transport: NatsTransport, streams: Path, block: Path) -> 
         with suppress(ApiError):  # Some versions refuse the stream after they have cut the block off.
             await request(transport, f"$JS.API.STREAM.CREATE.{name}", {"name": name})
             await request(transport, f"$JS.API.STREAM.DELETE.{name}", b"")
-        rest = content[opened.seek(0, os.SEEK_END) :]
+        rest = bytes(content[opened.seek(0, os.SEEK_END) :])
     shutil.rmtree(streams / name, ignore_errors=True)
     return BadBlock(block, torn=_is_torn(rest)) if rest else None
+
+
+def _read_block(block: Path) -> memoryview:
+    """Read a file into its own memory mapping. The allocator would keep a freed block's megabytes for each thread."""
+    with block.open("rb") as file:
+        buffer = memoryview(mmap.mmap(-1, max(1, os.fstat(file.fileno()).st_size)))
+        return buffer[: file.readinto(buffer)]
 
 
 def _is_torn(rest: bytes) -> bool:
