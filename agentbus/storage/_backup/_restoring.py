@@ -37,6 +37,8 @@ from ._uploading import time_of_a_write, until_flushed, upload
 
 STALLED_S = 6.0
 """Seconds after which a server has given up a restore whose client has gone."""
+CLEAN_UP_S = 0.1
+"""Seconds in which a server removes its empty folders after a deletion. Creating a stream at that moment can fail."""
 GAP = "agentbus-gap"
 """The subject of the messages that use up the sequence numbers of overwritten values."""
 AT_ONCE, AT_ONCE_BYTES = 256, 1 << 20
@@ -101,6 +103,7 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
         with progress(stream.name, stream.state["bytes"]) as advance:
             if stream.name in (*todo.incomplete, *placeholders):
                 await _delete(transport, stream.name)
+                await asyncio.sleep(CLEAN_UP_S)
             configs.append(await _stage(transport, backup, stream, replicas, advance, write_s))
     for first in range(0, len(configs), 16):  # Wait only now, because the servers replicate in the background.
         await asyncio.gather(*(_until_stored(transport, config["name"]) for config in configs[first : first + 16]))

@@ -20,7 +20,7 @@ from functools import partial
 
 from ..._concurrency._retry import retry
 from ...errors import StorageFailed
-from ...transports.nats._jetstream import ApiError
+from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 from ...transports.nats._snapshots import (
     READY_S,
     TRY_S,
@@ -120,10 +120,22 @@ async def _send(transport: NatsTransport, config: Json, state: Json, chunks: Ite
 
     restored = await restore_snapshot(transport, config, state, parts())
     for _ in range(50 if transport.clustered else 0):  # A temporary consumer may have expired already.
-        if (await call(transport, f"CONSUMER.NAMES.{config['name']}"))["total"] >= restored["consumer_count"]:
+        if await _count_consumers(transport, config["name"]) >= restored["consumer_count"]:
             break
         await asyncio.sleep(0.1)
     return restored
+
+
+async def _count_consumers(transport: NatsTransport, name: str) -> int:
+    """Ask the cluster's leader, which may record a new stream only after another server has restored that stream."""
+    names = await retry(
+        partial(call, transport, f"CONSUMER.NAMES.{name}"),
+        ApiError,
+        delay_s=0.1,
+        timeout_s=READY_S,
+        only_if=lambda error: isinstance(error, ApiError) and error.number == STREAM_MISSING,
+    )
+    return names["total"]
 
 
 async def _until_single(transport: NatsTransport, name: str, end: int) -> None:

@@ -1,10 +1,11 @@
 """Restores on servers with ``sync_interval: always``. ``make oldest`` runs these tests with nats-server 2.14."""
 
+import asyncio
 import random
 
 import pytest
 
-from agentbus.storage._backup import _restoring
+from agentbus.storage._backup import _restoring, _uploading
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
 from bench._harness.slow_disk import SlowDisk
@@ -64,3 +65,13 @@ async def test_small_blocks_keep_every_byte(old, new, realm, file, monkeypatch):
     await restore(new.url, file)
     async with connected(new.url) as transport:
         assert [(await transport.after(log, f"{realm}.>", index)).body for index in range(len(bodies))] == bodies
+
+
+async def test_consumers_are_counted_when_the_leader_learns_of_the_stream_late(new, realm):
+    async with connected(new.url) as transport:
+        counting = asyncio.create_task(_uploading._count_consumers(transport, realm))
+        for _ in range(3):  # The first query is refused meanwhile.
+            await call(transport, "INFO")
+        assert not counting.done()
+        await call(transport, f"STREAM.CREATE.{realm}", {"name": realm})
+        assert await counting == 0
