@@ -15,6 +15,8 @@ and finds a server whose port has changed.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -33,8 +35,9 @@ from agentbus.transports.embedded._guardian_launcher import (
 )
 from agentbus.transports.embedded._server_guardian import CONFIG, GUARDIAN_LOCK, USERS_LOCK
 
+from ..._support._storage_defaults import STORAGE_S
 from ...errors import Unauthorized
-from .._interface import LinkWatcher
+from .._interface import ConsumerSpec, Consumption, Job, LinkWatcher, StreamSpec
 from ..nats._transport import Endpoint, NatsTransport
 
 ANYWHERE = "nats://127.0.0.1"
@@ -241,6 +244,31 @@ class EmbeddedTransport(NatsTransport):
             if self._server is not None:
                 self._server.release()
                 self._server = None
+
+    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = STORAGE_S) -> None:
+        """See `Transport.ensure_stream`."""
+        self._check_case(spec.name)
+        await super().ensure_stream(spec, timeout_s=timeout_s)
+
+    async def consume(
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = STORAGE_S
+    ) -> Consumption:
+        """See `Transport.consume`."""
+        self._check_case(spec.stream, "obs", spec.name)
+        return await super().consume(spec, receiver, timeout_s=timeout_s)
+
+    def _check_case(self, *parts: str) -> None:
+        """On a disk that ignores case, nats-server would let two streams or consumers overwrite each other's files."""
+        if self._server is None:
+            return
+        folder = self._server.folder.joinpath("jetstream/jetstream/$G/streams", *parts)
+        with suppress(OSError):  # The folder does not exist yet.
+            for other in folder.parent.iterdir():
+                if other.name != folder.name and other.name.lower() == folder.name.lower() and other.samefile(folder):
+                    raise ConfigurationError(
+                        f"{folder.name!r} differs from the stored {other.name!r} only in case, which this disk "
+                        "ignores. Use the stored spelling, or choose another realm, bucket or durable name."
+                    )
 
     async def _resolve(self) -> Endpoint:
         assert self._server is not None, "connect before resolving"
