@@ -9,6 +9,8 @@ from __future__ import annotations
 import glob
 import os
 import shutil
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -49,5 +51,7 @@ def copy_folder(source: Path, target: Path) -> Path:
 
 def is_stopped(pid: int) -> bool:
     """Return whether SIGSTOP has reached every thread of a process."""
+    if sys.platform != "linux":  # Only Linux stops each thread separately.
+        return b"T" in subprocess.check_output(["ps", "-o", "state=", "-p", str(pid)])
     lines = map_files(Path.read_text, Path(f"/proc/{pid}/task"), "*/stat").values()
     return {line.rpartition(")")[2].split()[0] for line in lines} == {"T"}

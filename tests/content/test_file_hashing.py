@@ -83,6 +83,7 @@ def test_a_file_that_changes_while_it_is_read_is_refused(tmp_path: Path, size: i
         add_path(path, change)
 
 
+@pytest.mark.slow  # Only the slow tests may need Linux.
 def test_a_file_that_hides_its_size_is_refused_and_not_taken_for_an_empty_one(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("/proc/version")
     with pytest.raises(ContentFailed, match="changed while it was read"):

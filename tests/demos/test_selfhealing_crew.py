@@ -15,6 +15,7 @@ import pytest
 
 from agentbus.demos._child_processes import ChildProcesses, MemberFailed
 from tests.examples.programs import ROOT, until
+from tests.folders import is_stopped
 from tests.transports.server_world import alive as is_running
 
 CHILD = """
@@ -95,7 +96,7 @@ async def test_one_that_is_stopped_says_nothing_and_goes_on_later_and_can_be_end
         run.tell("a", "hello")
         process = run.process("a")
         assert process is not None
-        until(lambda: Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] == "T", "it is stopped")
+        until(lambda: is_stopped(process), "it is stopped")
         assert not any(facts["word"] == "heard" for _, facts in heard.facts)
         run.go_on("a")
         assert (await heard.until("a", "heard"))["what"] == "hello"

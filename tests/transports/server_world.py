@@ -15,6 +15,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from agentbus.transports.embedded._shared_server import ServerAddress
 
 SCRIPT = Path(__file__).with_name("server_user.py")
@@ -32,8 +34,8 @@ async def until(condition: Callable[[], object], what: str, *, within_s: float =
 def alive(pid: int) -> bool:
     """Whether the process runs; one that has ended and was not waited for does not."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in ("Z", "X")
-    except (FileNotFoundError, ProcessLookupError):
+        return psutil.Process(pid).status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
+    except psutil.NoSuchProcess:
         return False
 
 
@@ -109,18 +111,21 @@ async def users(home: Path, count: int) -> AsyncIterator[list[User]]:
         await asyncio.gather(*(user.kill() for user in started))
 
 
+def command_lines() -> dict[int, list[str]]:
+    found = {}
+    for pid in psutil.pids():
+        with contextlib.suppress(psutil.Error, OSError):  # The process has ended, or belongs to another user.
+            found[pid] = psutil.Process(pid).cmdline()
+    return found
+
+
 def processes_in(folder: Path) -> list[int]:
     """The guardians and servers that run in the folder."""
     found: list[int] = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                arguments = (entry / "cmdline").read_bytes()
-            except OSError:
-                continue
-            ours = b"nats-server\0" in arguments or b"guardian.py\0" in arguments
-            if ours and str(folder).encode() in arguments and alive(int(entry.name)):
-                found.append(int(entry.name))
+    for pid, arguments in command_lines().items():
+        ours = any(each.endswith(("nats-server", "guardian.py")) for each in arguments)
+        if ours and any(str(folder) in each for each in arguments) and alive(pid):
+            found.append(pid)
     return found
 
 
@@ -151,14 +156,10 @@ async def listener(port: int) -> socket.socket:
 
 
 def open_files(pid: int) -> set[str]:
-    """What the process has open, by where its descriptors point."""
-    found: set[str] = set()
-    for entry in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # it was closed between the listing and the look
-            found.add(os.readlink(entry))
-    return found
+    """The regular files that the process has open."""
+    return {file.path for file in psutil.Process(pid).open_files()}
 
 
 def visible(pid: int) -> bytes:
     """A process's arguments and environment."""
-    return Path(f"/proc/{pid}/cmdline").read_bytes() + Path(f"/proc/{pid}/environ").read_bytes()
+    return repr(psutil.Process(pid).as_dict(["cmdline", "environ"])).encode()

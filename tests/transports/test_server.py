@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import nats
+import psutil
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
@@ -193,14 +194,9 @@ async def test_nobody_else_logs_in_and_it_listens_on_the_loopback_only(home: Pat
     async with await acquire(home=home) as server:
         for login in ({}, {"user": "agentbus", "pass": "wrong"}, {"user": "agentbus"}, {"user": "", "pass": ""}):
             assert (await talk(server.address.port, login)).startswith("-ERR 'Authorization Violation'"), login
-        sockets = {f"socket:[{line.split()[9]}]": line.split() for line in _tcp_table()}
-        mine = open_files(server.address.server_pid)
-        listening = [line[1] for inode, line in sockets.items() if inode in mine and line[3] == "0A"]
-        assert listening == [f"0100007F:{server.address.port:04X}"]
-
-
-def _tcp_table() -> list[str]:
-    return [line for name in ("tcp", "tcp6") for line in Path("/proc/net", name).read_text().splitlines()[1:]]
+        sockets = psutil.Process(server.address.server_pid).net_connections("tcp")
+        listening = {each.laddr for each in sockets if each.status == psutil.CONN_LISTEN}
+        assert listening == {("127.0.0.1", server.address.port)}
 
 
 async def test_secrets_are_in_private_files_only(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
+from importlib.metadata import distribution
 from pathlib import Path
 
 import pytest
@@ -38,17 +39,11 @@ def basedpyright(folder: Path) -> dict[str, set[int]]:
 
 
 def mypy(folder: Path) -> dict[str, set[int]]:
-    """File name -> lines with an error.
-
-    Without stubs for protobuf every message is `Any` to mypy, and nothing can be inferred: its users install
-    types-protobuf. The same stubs, typeshed's, come with basedpyright, and are taken from there.
-    """
-    package = importlib.util.find_spec("basedpyright")
-    assert package is not None
-    assert package.origin is not None
-    stubs = Path(package.origin).parent / "dist" / "typeshed-fallback" / "stubs" / "protobuf"
-    assert (stubs / "google" / "protobuf" / "message.pyi").exists(), f"no stubs in {stubs}: install types-protobuf"
-    shutil.copytree(stubs, folder / "stubs")  # mypy takes no path inside site-packages
+    """File name -> lines with an error. mypy sees only the stubs that a plain installation includes."""
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert any(each.startswith("types-protobuf") for each in dependencies)
+    stubs = str(distribution("types-protobuf").locate_file("google-stubs"))
+    shutil.copytree(stubs, folder / "stubs" / "google")  # mypy takes no path inside site-packages
     settings = folder / "mypy.ini"
     settings.write_text(
         f"[mypy]\nstrict = True\npython_version = 3.11\nfollow_imports = silent\nmypy_path = {folder / 'stubs'}\n"

@@ -20,6 +20,7 @@ pytestmark = pytest.mark.slow
 
 APP = """
 import subprocess
+import psutil
 from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, rpc
 
@@ -28,8 +29,7 @@ AT_IMPORT = subprocess.run(["env"], capture_output=True, text=True).stdout
 class Shop(Agent):
     @rpc(StringValue, StringValue)
     async def inherited(self, request, ctx):
-        with open("/proc/self/cmdline") as command:
-            return StringValue(value=AT_IMPORT + command.read())
+        return StringValue(value=AT_IMPORT + " ".join(psutil.Process().cmdline()))
 
 class Cab(Agent):
     named_after_node = True

@@ -211,6 +211,7 @@ def test_data_that_was_written_after_a_broken_move_is_not_replaced_by_the_former
     assert [path.name for path in tmp_path.iterdir()] == ["jetstream"]
 
 
+@pytest.mark.slow  # Only the slow tests may need Linux.
 async def test_a_server_that_listens_elsewhere_still_runs(tmp_path: Path) -> None:
     now_s = int(time.time())
     with socket.create_server(("127.0.0.2", 0)) as running:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import copy
 import json
-import os
 import pickle
 import stat
 import subprocess
@@ -23,8 +22,9 @@ from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._server_push_and_drift import push
 from tests.cli.commands import agentbus, environment, line, python
-from tests.folders import map_files, paths_in
+from tests.folders import paths_in
 from tests.transports.nats_world import until
+from tests.transports.server_world import command_lines
 
 from .test_revocation import _revoke
 from .world import World
@@ -114,10 +114,7 @@ async def test_nothing_shows_in_what_commands_print_nor_in_ps(tmp_path: Path) ->
 
 
 def _processes() -> str:
-    def arguments(path: Path) -> bytes:
-        return path.read_bytes().replace(b"\0", b" ") if os.access(path, os.R_OK) else b""
-
-    return b"".join(map_files(arguments, Path("/proc"), "[0-9]*/cmdline").values()).decode("utf-8", "replace")
+    return "\n".join(map(" ".join, command_lines().values()))
 
 
 async def test_secrets_lie_in_files_that_nobody_else_reads(world: World, tmp_path: Path) -> None:
