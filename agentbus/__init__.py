@@ -112,7 +112,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
 
     install()
 
-    _export = lazy_exports(
+    __getattr__ = lazy_exports(
         __name__,
         {
             "agentbus.agents._agent": ("Agent",),
@@ -146,20 +146,6 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.transports._stream_specs": ("StreamLimits",),
         },
     )
-
-    def __getattr__(name):
-        from importlib import import_module
-
-        if name in __all__:
-            return _export(name)
-        if not name.startswith("_"):
-            module = f"{__name__}.{name}"
-            try:
-                return import_module(module)
-            except ModuleNotFoundError as error:
-                if error.name != module:
-                    raise
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__():
         return sorted({*globals(), *__all__})

@@ -16,6 +16,8 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 
+from ._support._lazy import import_lazily
+
 # Each entry is ``old_package>new_package: module ...``, or ``package: module ...`` if the package is the same.
 # A module is ``old=new``, or just ``name`` if it became ``_name``. Indented lines continue an entry.
 _MODULES = """
@@ -646,11 +648,11 @@ def program(module: str) -> CodeType:
 def released_name(module: str, name: str) -> object:
     """Return the submodule, class, function or constant that `module` had under `name` in a released version."""
     if f"{module}.{name}" in MOVED:
-        return import_module(f"{module}.{name}")
+        return import_lazily(f"{module}.{name}")
     if not (present := _aliases(module).get(name)):
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     home, _, present = present.rpartition(".")
-    return getattr(import_module(_path(home) if home else module), present)
+    return getattr(import_lazily(_path(home) if home else module), present)
 
 
 @cache

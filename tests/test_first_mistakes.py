@@ -111,7 +111,7 @@ def test_a_behavior(decorator: str, method: str, text: str) -> None:
         ("await node.request(Ask(), Ask, to='Shop')", "did you mean 'shop'?"),
         (
             "await node.request(Ask(), Ask, to='cafe')",
-            "is the agent running in this realm? `agentbus ps` lists the running",
+            "is the agent running in this realm? memory:// reaches only nodes",
         ),
     ],
 )

@@ -205,6 +205,14 @@ def undecorated_overrides(cls: type) -> Iterator[str]:
                 break
 
 
+def undecorated_hooks(cls: type) -> Iterator[str]:
+    """Yields the name of each plain method that is named after a lifecycle decorator, and overrides no behavior."""
+    for name in ("on_start", "on_stop", "lifespan"):
+        members = [vars(base)[name] for base in cls.__mro__ if name in vars(base)]
+        if members and inspect.isfunction(members[0]) and not any(map(_is_behavior, members)):
+            yield name
+
+
 def _needs_in(members: list[Any]) -> set[str]:
     """Returns the approvals that are named in `NEEDS` attributes."""
     return {getattr(member, NEEDS) for member in members if inspect.isfunction(member) and hasattr(member, NEEDS)}

@@ -89,8 +89,8 @@ class RequestMixin(Sender):
         request. That heartbeat is sent within 50 ms. If the process dies before then, the request may fail only at its
         deadline. If the call is cancelled before then, the handler may still start.
 
-        If `to` is misspelt and the node knows a similar name, the `NoResponders` error suggests that name. Pyright
-        infers the type of the reply. mypy needs `types-protobuf` for this.
+        If `to` is misspelt and the node knows a similar name, the `NoResponders` error suggests that name. Type
+        checkers infer the type of the reply.
 
         If the handler raises one of these errors, the caller gets an error of the same type: `AllFailed`,
         `BudgetExceeded`, `Busy`, `Conflict`, `DeadlineExceeded`, `HandlerFailed`, `HopLimitExceeded`, `InvalidBid`,

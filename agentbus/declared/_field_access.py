@@ -15,7 +15,7 @@ from typing import Any, cast
 from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
-from ._annotation_to_protobuf import TIMESTAMP, FieldType
+from ._annotation_to_protobuf import SCALARS, TIMESTAMP, FieldType, ValueType
 from ._scalar_conversion import timestamp
 
 _BASE: Any = DescriptorProto.__mro__[1]
@@ -76,20 +76,45 @@ def _getter(views: Mapping[str, Callable[[Message, Any], Any]]) -> Any:
     return read
 
 
-def accept_time_strings(kind: Any, shapes: Mapping[str, FieldType]) -> None:
-    """Let the constructor of a declared class take strings for its time fields."""
+def wrap_constructor(kind: Any, shapes: Mapping[str, FieldType]) -> None:
+    """Let the constructor of a declared class take strings for its time fields, and name the field in its errors."""
     times = [name for name, shape in shapes.items() if shape.kind.type_name == TIMESTAMP.type_name]
-    if not times:
-        return
     initialize = kind.__init__
 
-    def convert_and_initialize(self: Message, /, **values: Any) -> None:
+    def construct(self: Message, /, **values: Any) -> None:
         for name in times:
             if name in values and not isinstance(values[name], datetime):
                 values[name] = _with_timestamps(self, name, values[name])
-        initialize(self, **values)
+        try:
+            initialize(self, **values)
+        except (TypeError, ValueError) as original:
+            for name in filter(shapes.__contains__, values):  # protobuf does not say which value it has rejected.
+                try:
+                    initialize(kind(), **{name: values[name]})
+                except type(original) as error:
+                    raise _invalid_value(self, name, shapes[name], values[name], error) from None
+            raise
 
-    kind.__init__ = convert_and_initialize
+    construct.__qualname__ = kind.__qualname__  # Python shows this name if the caller passes a positional argument.
+    kind.__init__ = construct
+
+
+def _invalid_value(message: Message, name: str, shape: FieldType, value: object, error: Exception) -> Exception:
+    expected = _type_name(shape.kind)
+    if shape.key:
+        expected = f"dict[{_type_name(shape.key)}, {expected}]"
+    elif shape.repeated:
+        expected = f"list[{expected}]"
+    text = f"{type(message).__name__}.{name} takes {expected}, and cannot store this {type(value).__name__}"
+    if isinstance(error, UnicodeError):  # Callers may catch this class, whose message is built from its attributes.
+        error.add_note(text)
+        return error
+    return type(error)(f"{text} ({error}). Convert the value, or change the field's type.")
+
+
+def _type_name(kind: ValueType) -> str:
+    scalars = (python.__name__ for python, scalar in SCALARS.items() if scalar == kind)
+    return next(scalars, kind.type_name.rpartition(".")[2])
 
 
 def _with_timestamps(message: Message, name: str, value: Any) -> Any:

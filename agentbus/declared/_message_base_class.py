@@ -24,7 +24,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from ..errors import DefinitionError
 from ._annotation_to_protobuf import MESSAGE, field
 from ._class_parser import drafted
-from ._field_access import KEPT, accept_time_strings, access
+from ._field_access import KEPT, access, wrap_constructor
 from ._field_type_changes import check_when_parsing
 
 unreported: set[str] = set()
@@ -158,7 +158,7 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
         for entry in descriptor.nested_types:  # the pure Python protobuf needs classes for map entries
             GetMessageClass(entry)
     check_when_parsing(made, nested=any(shape.key or shape.kind.type == MESSAGE for shape in draft.shapes.values()))
-    accept_time_strings(made, draft.shapes)  # wraps `__init__`, which parsing must not pay for
+    wrap_constructor(made, draft.shapes)  # wraps `__init__`, which parsing must not pay for
     _declared[full_name] = description, made
     if by_default:
         unreported.add(full_name)

@@ -100,7 +100,7 @@ class NodeConnection:
         )
         self.reporting.history = bus.shared(HistoryWriter)
         self.reporting.history.replicas = self._stream_limits.replicas
-        bus.calls.elsewhere = partial(cut_off_hint, self.transport)
+        bus.calls.missing_agent_hint = partial(_missing_agent_hint, self.transport)
         bus.on_unheard = self.reporting.unheard
         bus.pending.on_late = self.reporting.stood_still
         if self._identity is not None:
@@ -163,3 +163,12 @@ class NodeConnection:
     def _publish_failure(self, event: AgentFailed) -> None:
         with suppress(AgentBusError):
             self.port.put_alone(self._subjects.event(full_name(event), event.agent), event, 0, "")
+
+
+def _missing_agent_hint(transport: Transport) -> str:
+    if transport.url.startswith("memory://"):
+        return (
+            f" {transport.url} reaches only nodes in the same event loop, and FastAPI's TestClient has its own loop. "
+            "Start the agent in the caller's loop, as the testing guide shows."
+        )
+    return f" `agentbus ps` lists the running agents.{cut_off_hint(transport)}"

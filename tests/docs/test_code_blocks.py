@@ -96,6 +96,15 @@ def test_a_tutorial_step_runs_as_its_own_file_and_prints_what_the_page_shows(ste
     assert done.stdout == "".join(re.findall(r"^```text\n(.*?)^```$", step, re.DOTALL | re.MULTILINE))
 
 
+@pytest.mark.slow
+def test_the_tests_of_the_testing_guide_pass_with_plain_pytest(tmp_path, installed):
+    (tmp_path / "test_shop.py").write_text("\n".join(BLOCK.findall((ROOT / "docs/guides/testing.md").read_text())[:2]))
+    command = [sys.executable, "-m", "pytest", "-p", "pytest_asyncio.plugin"]
+    environment = {**installed, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert "= 2 passed" in done.stdout, done.stdout + done.stderr
+
+
 def test_pages_were_found() -> None:
     assert len(STEPS) == len(BLOCK.findall(TUTORIAL.read_text())) >= 7
     assert len(PAGES) >= 5

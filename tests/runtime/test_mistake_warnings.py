@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import Agent, Context, Message, Node, every, on, rpc
+from agentbus import Agent, Context, Message, Node, every, on, on_start, rpc
 from agentbus.agents._behavior_collection import undecorated_overrides
 from agentbus.testing import Simulation
 from tests.nats_server import NatsServer
@@ -55,6 +55,54 @@ def test_an_undecorated_override_is_reported_once() -> None:
     (warning,) = warnings_of(scenario)
     assert "Flashing.wail overrides a handler without its decorator" in warning["event"]
     assert "`wail = None`" in warning["remedy"]
+
+
+def warnings_of_two(kind):
+    async def scenario(sim):
+        await sim.node("house", agents={"one": kind(), "two": kind()})
+
+    return warnings_of(scenario)
+
+
+@pytest.mark.parametrize("hook", ["on_start", "on_stop", "lifespan"])
+def test_a_hook_without_its_decorator_is_reported_once(hook):
+    async def method(self, ctx):
+        raise AssertionError
+
+    (warning,) = warnings_of_two(type("Lamp", (Siren,), {hook: method}))
+    assert f"Lamp.{hook} has no decorator" in warning["event"]
+    assert f"@{hook}" in warning["remedy"]
+
+
+def test_a_decorated_hook_is_not_reported_and_its_override_only_once():
+    class Lamp(Agent):
+        @on_start
+        async def on_start(self, ctx): ...
+
+    class Torch(Lamp):
+        async def on_start(self, ctx): ...
+
+    assert (len(warnings_of_two(Lamp)), len(warnings_of_two(Torch))) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("topic", "meant"),
+    [("house/#", ["house.>"]), ("/house/+/fire", ["house.*.fire"]), ("house.#", ["house.>"]), ("c#/c++", [])],
+)
+def test_a_topic_with_mqtt_wildcards_matches_itself_and_is_reported_once(topic, meant):
+    received = []
+
+    class Lamp(Agent):
+        @on(Alarm, topic=topic)
+        async def flash(self, alarm, ctx):
+            received.append(ctx.me)
+
+    async def scenario(sim):
+        node = await sim.node("house", agents={"one": Lamp(), "two": Lamp()})
+        await node.publish(Alarm(), topic=topic)
+        await sim.until(lambda: len(received) == 2)
+
+    assert [warning["remedy"].split("'")[1] for warning in warnings_of(scenario)] == meant
 
 
 def test_an_override_is_found_through_mixins_and_not_after_a_removal() -> None:

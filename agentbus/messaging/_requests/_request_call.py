@@ -318,9 +318,8 @@ class RequestCall:
 
     def nobody(self, note: str = "") -> None:
         """Handle the broker's "no responders". `note` is appended to the error."""
-        hint = "is the agent running in this realm? `agentbus ps` lists the running agents."
         self.not_started = not self.future.done()
-        self.fail(NoResponders(f"no agent answers {self.what}: {hint}{note}"))
+        self.fail(NoResponders(f"no agent answers {self.what}: is the agent running in this realm?{note}"))
 
 
 def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:

@@ -228,7 +228,7 @@ class Dispatcher:
 
     def _check_for_mistakes(self) -> None:
         host = self._host
-        host.port.bus.shared(MistakeWarnings).check_overrides(host)
+        host.port.bus.shared(MistakeWarnings).check_class(host)
         for spec in host.behaviors.on:
             consumer = (spec.durable or "").replace("{agent}", host.name)
             subscriber = Subscriber(f"{host.name}.{spec.name}", self._realm.log, self._realm.streams.log)

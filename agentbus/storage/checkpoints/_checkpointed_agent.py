@@ -14,8 +14,9 @@ crashes.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from functools import partial
-from typing import ClassVar, Protocol, runtime_checkable
+from typing import Any, ClassVar, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
@@ -240,8 +241,7 @@ class CheckpointedAgent(Agent):
             checkpoints.keep_loaded()
         try:
             async with unsaved.commit() as must_write:
-                taken, progress = self.snapshot(), unsaved.progress()
-                state = taken if isinstance(taken, bytes) else taken.SerializeToString(deterministic=True)
+                state, progress = _serialize(self.snapshot(), type(self)), unsaved.progress()
                 reconnects = _reconnects(ctx)  # the broker may have been restored from a backup meanwhile
                 saved = self.__saved, checkpoints.progress_of(ctx.me), self.__reconnects
                 if must_write or (state, progress, reconnects) != saved:
@@ -254,6 +254,20 @@ class CheckpointedAgent(Agent):
             raise
         self.__saved_at = ctx.now()
         unsaved.next_save_s, unsaved.save_error = self.__saved_at + self.checkpoint_every_s, ""
+
+
+def _serialize(snapshot: Any, agent: type) -> bytes:
+    if isinstance(snapshot, bytes):
+        return snapshot
+    if hasattr(snapshot, "SerializeToString"):
+        return snapshot.SerializeToString(deterministic=True)
+    remedy = "Return a Message, or bytes such as json.dumps(state).encode()."
+    if isinstance(snapshot, str):
+        remedy = "Return text.encode(), and call state.decode() in restore."
+    elif inspect.iscoroutine(snapshot):
+        snapshot.close()
+        remedy = "Declare it with `def` instead of `async def`."
+    raise TypeError(f"{agent.__name__}.snapshot returned {type(snapshot).__name__}, which cannot be saved. {remedy}")
 
 
 def _reconnects(ctx: Context) -> int:
