@@ -8,6 +8,7 @@ A capability imports only public names, this package and the shared helpers, whi
 * The realm of a function that takes a node or a context: `transport_and_realm` and `accepts_node`.
 * The verified origin of a message: `is_from_node` and `is_from_own_node`.
 * The lifecycle of agents and nodes: `is_hosted`, `create_once`, `current_instance`, `NodeExtension` and `HealingHooks`.
+* Holding back the work of an agent that is still rebuilding its state: `close_gate`.
 * Type names and serialization: `full_name`, `serialize` and `parse_json`.
 * The placement of streams at a hub or a site: `site_of`, `hub_of` and `hub_transport`.
 * Logging: `logger_of` and `get_logger`.
@@ -37,7 +38,7 @@ from ..runtime._node_state import NodeExtension
 from ..runtime._work._work_executor import Executor
 from ._answers import AnswerControl
 from ._reports import record_activity, report_wait
-from ._speakers import Handling, TaggedSpeaker, logger_of, node_local, port_of
+from ._speakers import Handling, TaggedSpeaker, close_gate, logger_of, node_local, port_of
 
 __all__ = [
     "DEFAULT_REALM",
@@ -53,6 +54,7 @@ __all__ = [
     "Withdrawal",
     "accepts_node",
     "bus_of",
+    "close_gate",
     "create_once",
     "current_instance",
     "default_name",

@@ -15,6 +15,7 @@ from ..messaging._encoding._serialization import Cause
 from ..messaging._encoding._user_statements import NOT_SIGNED_IN
 from ..messaging._ports._sending_port import Port
 from ..peers import PeerView
+from ..runtime._behaviors._start_gate import StartGate
 from ..users import User
 
 if TYPE_CHECKING:
@@ -41,6 +42,11 @@ def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
 def logger_of(speaker: Speaker) -> upward.FilteringBoundLogger:
     """Return the logger of a node or a context."""
     return speaker._logger()
+
+
+def close_gate(ctx: Context, activity: str, *, exempt: str) -> StartGate:
+    """Hold back an agent's messages and timers, except for one behavior. Call it first in a start hook."""
+    return cast("AgentHost", ctx._host).close_gate(activity, exempt)
 
 
 class Handling:

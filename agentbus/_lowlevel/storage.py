@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ..messaging._durable._durable_streams import DurableStreams
 from ..storage._blobs import blob_deletions, blob_id, blob_size, blob_writes, read_blob
+from ..storage._key_value_bucket import attach_bucket
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import (
     backend_of,
@@ -33,6 +34,7 @@ __all__ = [
     "OutcomeUnknown",
     "PendingWrite",
     "TurnContext",
+    "attach_bucket",
     "backend_of",
     "blob_deletions",
     "blob_id",

@@ -120,6 +120,11 @@ class AgentView(Protocol):
         ...
 
     @property
+    def holds_back(self) -> bool:
+        """Whether messages wait until the running agent has rebuilt its state."""
+        ...
+
+    @property
     def ended(self) -> bool:
         """Whether handlers will never run again."""
         ...

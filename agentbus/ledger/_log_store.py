@@ -6,14 +6,16 @@ A store holds files by path, and a journal of the records that are not yet in a 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Protocol
 
-from .._lowlevel import hub_of
-from .._lowlevel.storage import entries_confirmed, read_confirmed
+from .._lowlevel import DEFAULT_REALM, Speaker, hub_of, transport_and_realm
+from .._lowlevel.storage import attach_bucket, entries_confirmed, read_confirmed
 from .._support._storage_defaults import FORGOTTEN_S, REPLICAS, default
 from .._support._subjects import check_name
-from ..errors import NotConnected, StorageFull
+from ..errors import ConfigurationError, NotConnected, StorageFull
 from ..storage import Bucket, Delete, Put
 from ..transports._interface import Transport
 from ._fenced_writer import FencedWriter
@@ -151,13 +153,30 @@ class InBucket:
         self._max_bytes = max_bytes
         self._opened: tuple[Bucket, FencedWriter] | None = None
         self._transport: Transport | None = None
+        self._create_bucket: Callable[[], Awaitable[Bucket]] | None = None
 
-    async def open(self, transport: Transport, realm: str) -> None:
-        """Open the bucket with the agent's transport and realm."""
+    async def open(self, transport: Speaker | Transport, realm: str = DEFAULT_REALM) -> None:
+        """Open the bucket in the realm of a `Node` or a `Context`, as in ``await store.open(node)``.
+
+        A missing bucket is created by the first write, so an audit creates nothing. With a bare transport and a realm,
+        the bucket is created at once.
+        """
+        lazy = isinstance(transport, Speaker)
+        if not lazy and realm is DEFAULT_REALM:
+            raise ConfigurationError("the bucket's realm is unknown. Pass a Node or a Context.")
+        transport, realm = transport_and_realm(transport, realm)
         hub = await hub_of(transport, realm)
-        bucket = await Bucket.open(
-            transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes, site=hub
+        create = partial(
+            Bucket.open,
+            transport,
+            self._name,
+            realm=realm,
+            replicas=self._replicas,
+            max_bytes=self._max_bytes,
+            site=hub,
         )
+        bucket = await (attach_bucket(transport, realm, self._name, hub) if lazy else create())
+        self._create_bucket = create if lazy else None
         if self._opened is None or transport is not self._transport:  # An open log must keep its fence.
             self._opened, self._transport = (bucket, FencedWriter(bucket, self._under + FENCE)), transport
         self.max_entry = min(MAX_ENTRY, bucket.max_value // WIDTH - 2)  # A full bundle must fit into one value.
@@ -168,7 +187,17 @@ class InBucket:
             self._writer.ended = self._not_open()
         self._opened = None
 
+    async def _ensure_bucket(self) -> None:
+        if self._create_bucket is not None and self._opened is not None:
+            await self._create_bucket()
+            self._create_bucket = None
+
+    async def _write(self, *changes: Put | Delete) -> None:
+        await self._ensure_bucket()
+        await self._writer.write(*changes)
+
     async def _begin_writing(self) -> None:
+        await self._ensure_bucket()
         bucket, self._writer.ended = self._bucket, self._not_open()
         self._opened = bucket, FencedWriter(bucket, self._under + FENCE)
         await self._writer.begin()
@@ -197,7 +226,7 @@ class InBucket:
     async def write(self, files: Sequence[File]) -> None:
         """Write or replace files in order. Each file is durable before the next is written. Raises `StorageFailed`."""
         for path, content in files:
-            await self._writer.write(Put(self._under + path, content))
+            await self._write(Put(self._under + path, content))
 
     async def put(self, files: Sequence[File]) -> None:
         """Write or replace files. They are durable when the call returns."""
@@ -205,7 +234,7 @@ class InBucket:
 
     async def _commit(self, changes: Sequence[Put | Delete]) -> None:
         for first in range(0, len(changes), _AT_ONCE):
-            await self._writer.write(*changes[first : first + _AT_ONCE])
+            await self._write(*changes[first : first + _AT_ONCE])
 
     async def settle(self) -> None:
         """Do nothing, because `put` already makes each file durable."""
@@ -228,8 +257,11 @@ class InBucket:
         return await self._paths(f"*.{kind}{BESIDE}")
 
     async def _paths(self, pattern: str) -> list[str]:
+        return [path for path, _ in await self._files(pattern)]
+
+    async def _files(self, pattern: str) -> list[File]:
         found = await entries_confirmed(self._bucket, self._under + pattern)
-        return sorted(entry.key.removeprefix(self._under) for entry in found)
+        return sorted((entry.key.removeprefix(self._under), entry.value) for entry in found)
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
         """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
@@ -247,7 +279,7 @@ class InBucket:
 
     async def _create(self, first: int, entries: list[bytes]) -> None:
         if entries:  # The condition detects a writer of an earlier release, which does not use the fence.
-            await self._writer.write(Put(f"{self._under}{JOURNAL}{first:020}", encode_bundle(entries), 0))
+            await self._write(Put(f"{self._under}{JOURNAL}{first:020}", encode_bundle(entries), 0))
 
     async def journal(self) -> list[Batch]:
         """Return the journal's batches of records in order."""
@@ -280,9 +312,9 @@ class FencedBucket(InBucket):
     def __init__(self, store: InBucket) -> None:
         vars(self).update(vars(store), _opened=None)
 
-    async def open(self, transport: Transport, realm: str) -> None:
+    async def open(self, transport: Speaker | Transport, realm: str = DEFAULT_REALM) -> None:
         """See `Files`."""
-        await super().open(transport, realm)
+        await super().open(*transport_and_realm(transport, realm))
         await self._writer.begin(take_over=True)
 
     async def confirm(self) -> None:
@@ -294,6 +326,19 @@ async def begin_writing(store: LogStore) -> None:
     """Make sure that no late write of a dead process changes a log that this process is about to read and continue."""
     if isinstance(store, InBucket) and not isinstance(store, FencedBucket):
         await store._begin_writing()  # pyright: ignore[reportPrivateUsage]
+
+
+class _ListsFiles(Files, Protocol):
+    async def beside(self, kind: str) -> list[str]: ...
+
+
+async def read_beside(store: _ListsFiles, kind: str) -> list[File]:
+    """Return the files that `beside` lists. A bucket's listing has their content, which saves a read for each."""
+    if isinstance(store, InBucket):
+        return await store._files(f"*.{kind}{BESIDE}")  # pyright: ignore[reportPrivateUsage]
+    paths = await store.beside(kind)
+    contents = await asyncio.gather(*map(store.read, paths))
+    return [(path, content or b"") for path, content in zip(paths, contents, strict=True)]
 
 
 def place_in_realm(store: InBucket) -> tuple[str, str]:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
+from hashlib import sha256
 from pathlib import Path
 
 from ..errors import LedgerInvalid
@@ -70,6 +71,8 @@ def verify(
 ) -> Report:
     """Audit the log in a folder, and return a `Report`. The log's writer may keep appending during the audit.
 
+    A missing or empty log fails the audit, and so does a missing or altered decision in the log of a `Clerk`.
+
     If records or tiles were altered, reordered, removed or inserted, the audit reports the first affected record. If a
     record and its tile were altered consistently, the audit can identify only the tile, and reports its 256 records.
 
@@ -117,8 +120,11 @@ class _Audit:
         comparison = TreeComparison(reader, own.root)
         self._findings += comparison.run({other.size for _, other in others if other.size <= own.size})
         self._strays(reader, paths)  # Unlike roots, old tiles can show where a log was rewritten.
+        self._check_attachments(reader)
         agreed = self._agree(own, others, comparison.roots)
         pending = self._journal(reader, batches)
+        if not (own.size or pending or self._findings):
+            self._find("the log has no records, so there is nothing to audit. Check that this is the right folder.")
         return self._report(own, pending, agreed)
 
     def _report(self, checkpoint: Checkpoint | None, pending: int = 0, agreed: int = 0) -> Report:
@@ -202,6 +208,21 @@ class _Audit:
         return any(found.index is not None and found.index < size for found in self._findings)
 
     # -- the journal and other files -----------------------------------------------------------------------------------
+
+    def _check_attachments(self, reader: Reader) -> None:
+        for first in range(0, reader.size, WIDTH):
+            with suppress(LedgerInvalid):  # The comparison of the trees reports a damaged bundle.
+                _, bundle = reader.find(reader.place(BUNDLE, first // WIDTH))
+                for offset, digest in _attached_digests(bundle):
+                    self._check_attachment(first + offset, digest)
+
+    def _check_attachment(self, index: int, digest: bytes) -> None:
+        path = attachment_path(digest)
+        try:
+            if sha256(content_of(self._folder / path)).digest() != digest:
+                self._find(f"the attachment of record {index} was altered", index, path)
+        except OSError as error:
+            self._find(f"the attachment of record {index} can't be read: {error.strerror}", index, path)
 
     def _read_journal(self) -> list[Batch]:
         disk = LogDirectory(self._folder)
@@ -301,7 +322,8 @@ async def download(store: Files, folder: Path) -> Checkpoint:
     """Copies a log, up to its newest checkpoint, into an empty folder. Nothing is verified; call `verify` afterwards.
 
     Args:
-        store: The log's store, which must already be open. The log's writer may keep appending during the download.
+        store: The log's store, which you have opened with ``await store.open(node)``. The log's writer may keep
+            appending during the download.
         folder: The destination; created if it is missing.
 
     Raises:
@@ -329,7 +351,7 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
         if found is None:
             raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
         files.append((place.path, found))
-        if place.level == BUNDLE and ATTACHED.encode() in found:
+        if place.level == BUNDLE:
             files += await _attachments(store, found)
         if len(files) >= AT_ONCE:
             await asyncio.to_thread(disk.put, files)
@@ -346,13 +368,18 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
 async def _attachments(store: Files, bundle: bytes) -> list[File]:
     """Read the attached payloads of a bundle's records. Readers of the copy report those that are missing."""
     files: list[File] = []
-    for entry in decode_bundle(bundle):
-        with suppress(LedgerInvalid):
-            record = read_record(entry)
-            path = attachment_path(record.digest)
-            if record.subject == ATTACHED and (content := await store.read(path)) is not None:
-                files.append((path, content))
+    for _, digest in _attached_digests(bundle):
+        if (content := await store.read(path := attachment_path(digest))) is not None:
+            files.append((path, content))
     return files
+
+
+def _attached_digests(bundle: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the offset and the digest of each record in a bundle that has an attached payload."""
+    for offset, entry in enumerate(decode_bundle(bundle) if ATTACHED.encode() in bundle else ()):
+        with suppress(LedgerInvalid):
+            if (record := read_record(entry)).subject == ATTACHED:
+                yield offset, record.digest
 
 
 def places(size: int) -> Iterator[TileAddress]:

@@ -246,16 +246,18 @@ class Log:
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
-    async def sealed_records(self) -> list[bytes]:
-        """Write a checkpoint, and return all records that it covers. Raises `LedgerInvalid` if some are missing."""
+    async def sealed_records(self, start: int = 0) -> list[bytes]:
+        """Write a checkpoint, and return its records from index `start`. Raises `LedgerInvalid` if some are missing."""
         size = (await self.seal()).checkpoint.size
         records: list[bytes] = []
-        for first in range(0, size, WIDTH):
+        for first in range(start - start % WIDTH, size, WIDTH):
             place = TileAddress(BUNDLE, first // WIDTH, min(WIDTH, size - first))
-            records += decode_bundle(await self._edge_file(place))[: place.width]
-            if len(records) != first + place.width:
-                raise LedgerInvalid(f"record {len(records)} is missing", index=len(records), path=place.path)
-        return records
+            bundle = decode_bundle(await self._edge_file(place))[: place.width]
+            if len(bundle) != place.width:
+                missing = first + len(bundle)
+                raise LedgerInvalid(f"record {missing} is missing", index=missing, path=place.path)
+            records += bundle
+        return records[start % WIDTH :]
 
     # -- proofs --------------------------------------------------------------------------------------------------------
 

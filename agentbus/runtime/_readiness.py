@@ -38,4 +38,7 @@ def _idle_agents(runners: Iterable[AgentRunner]) -> str:
         return f"the singleton {failing[0]!r} could not start on this node"
     if (idle := [each.name for each in agents if each.state == "superseded"]) and all(each.ended for each in agents):
         return f"the agent {idle[0]!r} was superseded by a newer copy"
+    for each in agents:
+        if each.gate is not None and each.running:
+            return f"the agent {each.name!r} {each.gate.activity}"
     return ""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 
-from .._lowlevel import hub_transport
+from .._lowlevel import DEFAULT_REALM, Speaker, hub_transport, transport_and_realm
 from .._lowlevel.storage import last_confirmed, unguessable_id
 from .._support._storage_defaults import FOREVER, STORAGE_S
 from .._support._subjects import check_name
@@ -29,11 +29,11 @@ class Journal:
     """Reads and writes the two streams that store a job on the broker.
 
     One stream holds the inputs. The other stream holds each shard's log and the attestations. The broker gives every
-    message in a stream a sequence number.
+    message in a stream a sequence number. Create a journal with ``Journal(node, job)``.
 
     Args:
-        transport: A connected transport.
-        realm: The realm of the job.
+        transport: A `Node` or a `Context`.
+        realm: The realm of the job. Leave it out, unless you pass a bare transport.
         job: The job.
         limits: The storage limits of each stream. The default is the same as for `ShardConfig.limits`. The number of
             replicas comes from `ShardJob.replicas`, and not from these limits.
@@ -43,13 +43,18 @@ class Journal:
 
     def __init__(
         self,
-        transport: Transport,
-        realm: str,
-        job: ShardJob,
+        transport: Speaker | Transport,
+        realm: str | ShardJob = DEFAULT_REALM,
+        job: ShardJob | None = None,
         *,
         limits: StreamLimits | None = None,
         timeout_s: float = STORAGE_S,
     ) -> None:
+        if isinstance(realm, ShardJob):
+            realm, job = DEFAULT_REALM, realm
+        if job is None or (realm is DEFAULT_REALM and not isinstance(transport, Speaker)):
+            raise ConfigurationError("a journal needs a Node or a Context, and a ShardJob. Write Journal(node, job).")
+        transport, realm = transport_and_realm(transport, realm)
         self._transport, self._realm = transport, realm
         self._root = f"{check_name(realm, 'realm')}.shard.{job.name}"
         self._limits = replace(limits or StreamLimits(max_age_s=FOREVER), replicas=job.replicas)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
+from .._lowlevel import DEFAULT_REALM, Speaker, transport_and_realm
 from .._support._storage_defaults import STORAGE_S
 from .._support._validation import count
 from ..errors import StorageFailed
@@ -62,7 +63,12 @@ class Outcome:
 
 
 async def collect(
-    transport: Transport, job: ShardJob, *, realm: str = "default", liars: int = 1, trusted: Trust = everybody
+    transport: Speaker | Transport,
+    job: ShardJob,
+    *,
+    realm: str = DEFAULT_REALM,
+    liars: int = 1,
+    trusted: Trust = everybody,
 ) -> Outcome:
     """Read the results that all shards have committed so far.
 
@@ -70,18 +76,19 @@ async def collect(
     call. An incomplete outcome can be up to 20 s old in a cluster.
 
     Args:
-        transport: A connected transport, such as ``ctx.transport`` or ``node.transport``.
+        transport: A `Node` or a `Context`.
         job: The job.
-        realm: The realm of the job.
+        realm: By default, the realm of the node or context, or ``default`` if you pass a bare transport.
         liars: The number of workers that may lie at the same time. A segment is verified when `liars` + 1 workers other
             than its author have attested it.
         trusted: A function that takes a worker's `PeerId`, and returns whether that worker's attestations count.
 
     Raises:
         ConfigurationError: The stored job has more shards than `job`.
-        StorageFailed: The job does not exist, or the storage did not respond.
+        StorageFailed: The job does not exist or has never had an input, or the storage did not respond.
     """
     liars = count("liars", liars)
+    transport, realm = transport_and_realm(transport, realm)
     journal = Journal(transport, realm, job)
     time = asyncio.get_running_loop().time
     ends: list[list[int]] = []
@@ -94,6 +101,11 @@ async def collect(
             return outcome
         if not ends:
             ends, deadline = await _confirmed_ends(journal), time() + STORAGE_S
+        if not any(put for put, _ in ends) and not any(log.position for _, log in read):
+            raise StorageFailed(
+                f"job {job.name!r} has no inputs in the realm {realm!r}. Store the inputs first, and pass a node of "
+                "the job's realm, as in collect(node, job)."
+            )
         if all(log.position >= put and log.last >= entry for (_, log), (put, entry) in zip(read, ends, strict=True)):
             return outcome
         if time() >= deadline:

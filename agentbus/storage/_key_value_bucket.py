@@ -298,6 +298,13 @@ class Bucket:
         return (await PendingWrite(self._backend, (change,)).send())[0]
 
 
+async def attach_bucket(transport: Transport, realm: str, name: str, site: str | None = None) -> Bucket:
+    """Like `Bucket.open`, but nothing is created or changed. Reading a missing bucket raises `StorageFailed`."""
+    full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
+    transport = await transport_for(transport, realm, name, site)
+    return Bucket(transport, full_name, timeout_s=storage_timeout_s(transport), new_id=_random_id)
+
+
 async def _reached(changes: Watch, revision: int, found: dict[str, Entry]) -> bool:
     """Collect changes until one has at least `revision`. Return False if none arrives for a while."""
     if any(entry.revision >= revision for entry in found.values()):

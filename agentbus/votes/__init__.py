@@ -3,7 +3,7 @@ group and their voting rule. A `Clerk` collects the votes, and appends accepted 
 (`agentbus.ledger.Witness` agents) add their signatures to that log, or *cosign* it, so that the clerk cannot rewrite it
 unnoticed. This package needs the extra ``security``.
 
-* A `Charter` names the members, the rule, the log and its witnesses.
+* A `Charter` names the members, the rule, the log and its witnesses. A `CharterDiff` lists what a new one changes.
 * A `Clerk` collects the votes, and appends accepted proposals to an audit log.
 * `propose` submits a proposal and returns the `Decision`, which `verified_decision` checks offline.
 * `outcome_of` asks what became of a proposal with a chosen id, and returns a `ProposalOutcome`.
@@ -13,6 +13,7 @@ unnoticed. This package needs the extra ``security``.
 from __future__ import annotations
 
 from ._charter import Charter
+from ._charter_diff import CharterDiff
 from ._clerk import Clerk
 from ._decisions import Decision, verified_decision
 from ._proposing import ProposalOutcome, outcome_of, propose
@@ -20,6 +21,7 @@ from ._voter import Voter, enacts, votes
 
 __all__ = [
     "Charter",
+    "CharterDiff",
     "Clerk",
     "Decision",
     "ProposalOutcome",

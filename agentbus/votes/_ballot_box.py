@@ -8,7 +8,6 @@ with a chosen id can be repeated with a later deadline, so it is remembered perm
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from math import inf
 
@@ -17,7 +16,7 @@ from google.protobuf.message import DecodeError
 from ..agents._handler_context import Context
 from ..errors import LedgerInvalid, Unauthorized
 from ..ledger import Folder, InBucket
-from ..ledger._log_store import BESIDE
+from ..ledger._log_store import BESIDE, read_beside
 from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, id_of, tally
 from ._codec import ProposalWithVotes, SignedProposal, SignedVote
 from ._decision_log import DecisionLog, announce
@@ -58,11 +57,10 @@ class BallotBox:
 
     async def load(self) -> None:
         """Read the stored proposals. A damaged file is reported and left alone."""
-        paths = await self._store.beside(_KIND)
-        for path, content in zip(paths, await asyncio.gather(*map(self._store.read, paths)), strict=True):
+        for path, content in await read_beside(self._store, _KIND):
             proposal_id = path.rpartition("/")[2].partition(".")[0]
             try:
-                stored = ProposalWithVotes.FromString(content or b"")
+                stored = ProposalWithVotes.FromString(content)
                 if stored.ended:
                     self.ended[proposal_id] = stored.ended, _deadline_s(stored.proposal)
                     self._register(stored.proposal)
@@ -91,6 +89,8 @@ class BallotBox:
         if first_id in self.open:
             return self.open[first_id].stored.proposal
         if stored := await self._log.accepted(first_id):
+            if id_of(stored.proposal) != first_id:
+                raise LedgerInvalid(f"the stored proposal {first_id} is missing or altered. Restore the complete log.")
             return stored.proposal
         if first_id in self.ended:
             return ProposalWithVotes.FromString(await self._store.read(_path(first_id)) or b"").proposal

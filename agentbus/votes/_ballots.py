@@ -12,7 +12,8 @@ voter also signs its answer, so a vote cannot be reused for another proposal.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import ChainMap
+from collections.abc import Iterable, MutableMapping
 from hashlib import sha256
 
 from .._support._validation import shown, text
@@ -59,17 +60,26 @@ class ChosenIds:
     """Finds the first proposal that a member has made under a chosen id.
 
     A new charter can change a member's key or its name, so an id is registered under both.
+
+    Args:
+        earlier: Further ids, which this object finds but does not change.
     """
 
-    def __init__(self) -> None:
-        self._first: dict[tuple[bytes | str | None, bytes], str] = {}
+    def __init__(self, earlier: ChosenIds | None = None) -> None:
+        self._first: MutableMapping[tuple[bytes | str | None, bytes], str] = (
+            {} if earlier is None else ChainMap({}, earlier._first)
+        )
 
     def add(self, proposal: SignedProposal, charter: Charter | None) -> None:
         """Register a proposal if it has a chosen id. Pass the charter under which it was made, if that is known."""
         if chosen_id(proposal):
-            proposal_id = id_of(proposal)
-            for owner in filter(None, (proposal.proposer, charter and charter.member_of(proposal.proposer))):
-                self._first.setdefault((owner, proposal.nonce), proposal_id)
+            member = charter.member_of(proposal.proposer) if charter else None
+            self.register(id_of(proposal), proposal.nonce, proposal.proposer, member)
+
+    def register(self, proposal_id: str, nonce: bytes, proposer: bytes, member: str | None) -> None:
+        """Register the chosen id in a nonce under the proposer's key, and under its name if that is known."""
+        for owner in filter(None, (proposer, member)):
+            self._first.setdefault((owner, nonce), proposal_id)
 
     def first(self, proposal: SignedProposal, charter: Charter) -> str | None:
         """Return the `Ballot.id` of the first proposal with the same proposer and chosen id, or None."""

@@ -22,6 +22,7 @@ from .._support._validation import count, shown
 from ..errors import ConfigurationError
 from ..ledger import COSIGNATURE, NOTE, Key
 from ..security._nkeys import key_of, public_nkey
+from ._charter_diff import CharterDiff
 from ._codec import CHARTER_TYPE, CharterMessage
 
 _KEY_BYTES = 32
@@ -172,6 +173,30 @@ class Charter:
     def threshold(self, type_name: str) -> int:
         """Return the total weight of yes votes that a proposal of this type needs."""
         return self.needed_for.get(type_name, self.needed)
+
+    def diff(self, new: Charter) -> CharterDiff:
+        """Return the members, keys, weights and thresholds that change if `new` replaces this charter.
+
+        Raises `ConfigurationError` if the name, the log or the witnesses differ, because no decision can change them.
+        """
+        check_successor(self, check_charter(new))
+        before, after = dict(sorted(self.members.items())), dict(sorted(new.members.items()))
+        return CharterDiff(
+            added={name: key for name, key in after.items() if name not in before},
+            removed={name: key for name, key in before.items() if name not in after},
+            keys={name: (before[name], key) for name, key in after.items() if before.get(name, key) != key},
+            weights={
+                name: (self.weights.get(name, 1) if name in before else 0, new.weights.get(name, 1))
+                for name in after
+                if self.weights.get(name) != new.weights.get(name)
+            },
+            needed=None if self.needed == new.needed else (self.needed, new.needed),
+            needed_for={
+                kind: (self.needed_for.get(kind), new.needed_for.get(kind))
+                for kind in sorted({*self.needed_for, *new.needed_for})
+                if self.needed_for.get(kind) != new.needed_for.get(kind)
+            },
+        )
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the charter to a TOML file, which contains no secrets. Raises `ConfigurationError`."""

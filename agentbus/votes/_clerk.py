@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from .._concurrency._backoff import backoff_s
+from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel.storage import LeaderElection, check_writable, open_election_bucket
 from .._support._validation import shown
@@ -20,12 +22,15 @@ from ..ledger._log_store import FencedBucket, place_in_realm
 from ._charter import Charter, check_charter
 from ._clerk_term import ClerkTerm
 from ._codec import ClerkReply, ClerkRequest
+from ._decision_index import DecisionIndex
 
 HOLD_S = 2.0
 """Seconds after which a clerk replies that it is unavailable. Callers take the first reply, so a clerk that stands by
 must not reply sooner than the active clerk."""
 AT_ONCE = 16_384
 """The number of requests that may wait at a time. Each proposer and each voter has about one."""
+FOLLOW_S = 2.0
+"""Seconds between two reads of the log by a clerk that stands by."""
 STANDING_BY = "the clerk stands by"
 
 
@@ -45,6 +50,10 @@ class Clerk(Agent):
     refuses the former clerk's writes. In a realm with sites, the bucket and the lease are at the hub. In a realm with
     identities, declare the bucket with ``--bucket``, and enroll each clerk's node for an agent that is named like the
     prefix `InBucket.under`.
+
+    A standby verifies the decisions as they are logged, so the log's length does not delay a takeover. A starting clerk
+    reads a signed index, and verifies only the changes of the charter and the last 255 decisions at most. If the log
+    has no index yet, the clerk verifies every decision once, and writes the index.
 
     After each start, the clerk accepts nothing until more than two thirds of the witnesses have answered. If cosigned
     records are missing, as in an old backup, it logs an error, and refuses proposals until you restore the complete
@@ -75,6 +84,7 @@ class Clerk(Agent):
             raise ConfigurationError(f"the signer is not the key of the log {charter.log}. Pass the charter's log key.")
         self._store = store
         self._signer = signer
+        self._index = DecisionIndex(charter, signer)
         self._term: ClerkTerm | None = None
         self._active = asyncio.Event()
         self._trouble = STANDING_BY
@@ -122,11 +132,23 @@ class Clerk(Agent):
             await election.lost()
             raise LedgerInvalid("another clerk has taken over")
 
+        following = spawn(self._follow(store, ctx), "clerk: follow the log")
         try:
-            await self._stand_by(election, ctx)
+            try:
+                await self._stand_by(election, ctx)
+            finally:
+                await cancel_and_wait(following)
             await self._serve(await self._open(FencedBucket(store), ctx), watch_lease)
         finally:
             await election.end()
+
+    async def _follow(self, store: InBucket, ctx: Context) -> None:
+        """Verify the active clerk's decisions as they are logged, so that little is left to do at a takeover."""
+        outage = OutageLog(ctx.log, "the standby clerk cannot read the log", "warning")
+        while True:
+            await retry(partial(self._index.follow, store), AgentBusError, FOLLOW_S, on_retry=outage.failed)
+            outage.ended()
+            await asyncio.sleep(FOLLOW_S)
 
     async def _stand_by(self, election: LeaderElection, ctx: Context) -> None:
         """Wait for the lease. Report when the lease cannot be reached."""
@@ -140,7 +162,7 @@ class Clerk(Agent):
             self._trouble = election.trouble or STANDING_BY
 
     async def _open(self, store: Folder | InBucket, ctx: Context) -> ClerkTerm:
-        term = ClerkTerm(store, self._signer, self._charter, ctx)
+        term = ClerkTerm(store, self._signer, self._index, ctx)
         await term.open()
         self._term = term
         self._active.set()
@@ -148,7 +170,7 @@ class Clerk(Agent):
 
     async def _serve(self, term: ClerkTerm, *others: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run a term's tasks until one of them fails."""
-        jobs = (term.make_changes, term.keep_cosigned, *others)
+        jobs = (term.make_changes, term.keep_cosigned, term.keep_indexed, *others)
         tasks = [spawn(job(), f"clerk: {job.__name__}", expected=Exception) for job in jobs]
         try:
             await asyncio.gather(*tasks)

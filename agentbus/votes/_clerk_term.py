@@ -2,7 +2,7 @@
 
 One task makes all changes, in the order of their arrival, so that a caller who leaves cannot interrupt a write. Reads
 run beside that task. A repeated request waits for the change that is already queued, so repetitions do not lengthen
-the queue. After a failure, the next term reads everything from the store again.
+the queue. After a failure, the next term opens the store again.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from ..ledger import Folder, InBucket, Signer
 from ..ledger._log_store import FencedBucket
 from ._ballot_box import BallotBox
 from ._ballots import id_of
-from ._charter import Charter
 from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, SignedProposal
+from ._decision_index import DecisionIndex
 from ._decision_log import DecisionLog, announce
 from ._refusals import refused
 
@@ -45,14 +45,14 @@ class ClerkTerm:
     Args:
         store: The store, which `open` opens and `close` closes.
         signer: The log's key.
-        charter: The charter that the clerk was started with.
+        index: What the clerk already knows about the log.
         ctx: The clerk's context.
     """
 
-    def __init__(self, store: Folder | InBucket, signer: Signer, charter: Charter, ctx: Context) -> None:
+    def __init__(self, store: Folder | InBucket, signer: Signer, index: DecisionIndex, ctx: Context) -> None:
         self._store = store
         self._ctx = ctx
-        self._log = DecisionLog(store, signer, charter)
+        self._log = DecisionLog(store, signer, index)
         self._box = BallotBox(store, self._log, ctx)
         self._changes: asyncio.Queue[tuple[bytes, _Change]] = asyncio.Queue()
         self._queued: dict[bytes, asyncio.Future[AgentBusError | None]] = {}  # by the serialized request
@@ -76,6 +76,11 @@ class ClerkTerm:
     async def keep_cosigned(self) -> None:
         """See `DecisionLog.keep_cosigned`."""
         await self._log.keep_cosigned(self._ctx)
+
+    async def keep_indexed(self) -> None:
+        """See `DecisionLog.keep_indexed`."""
+        await self._loaded.wait()
+        await self._log.keep_indexed()
 
     async def make_changes(self) -> None:
         """Load the open proposals, and then store proposals and votes. Runs until it is cancelled or a write fails."""

@@ -9,7 +9,7 @@ from hashlib import sha256
 from google.protobuf.message import DecodeError
 
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, ConfigurationError, Unauthorized
+from ..errors import AgentBusError, ConfigurationError
 from ..ledger import Folder, InBucket, Kind, LedgerConfig, Log, Note, Record, Signer
 from ..ledger._codec import write_record
 from ..ledger._cosignatures import CosignatureCollector
@@ -17,7 +17,8 @@ from ..ledger._log_store import ATTACHED, attachment_path
 from ._ballots import ChosenIds
 from ._charter import Charter
 from ._codec import RECORD_TYPE, ClerkChanged, DecisionProof, ProposalWithVotes
-from ._decisions import DecisionSequence, attachment_digest
+from ._decision_index import DecisionIndex
+from ._decisions import DecisionSequence
 
 CONFIG = LedgerConfig()
 
@@ -28,23 +29,27 @@ class DecisionLog:
     Args:
         store: The open store.
         signer: The log's key.
-        charter: The charter that the clerk was started with.
+        index: What the clerk already knows about the log.
 
     Attributes:
-        sequence: The records that have been verified.
         chosen_ids: The chosen ids in the log. The ballot box adds those of the other proposals.
         changed: An event that is set and replaced when further records have been cosigned.
     """
 
-    def __init__(self, store: Folder | InBucket, signer: Signer, charter: Charter) -> None:
-        self.sequence = DecisionSequence(charter)
+    def __init__(self, store: Folder | InBucket, signer: Signer, index: DecisionIndex) -> None:
+        charter = index.sequence.charter
         self.chosen_ids = ChosenIds()
         self.changed = asyncio.Event()
         self._store = store
         self._log = Log(store, signer)
         self._cosignatures = CosignatureCollector(self._log, store, charter.witnesses, charter.quorum, CONFIG.cosign_s)
-        self._records: list[bytes] = []
+        self._index = index
         self._appended = asyncio.Event()
+
+    @property
+    def sequence(self) -> DecisionSequence:
+        """The records that have been verified."""
+        return self._index.sequence
 
     async def open(self) -> None:
         """Read the log.
@@ -55,9 +60,14 @@ class DecisionLog:
         """
         await self._log.open()
         await self._cosignatures.open()
-        self._records = await self._log.sealed_records()
+        await self._index.read(self._log)
+        self.chosen_ids = ChosenIds(self._index.chosen_ids)
+        if not self.sequence.numbers:
+            await self._check_charter()
+
+    async def _check_charter(self) -> None:
         charter, foreign = self.sequence.charter, False
-        for number in range(len(self._records)):
+        for number in range(len(self._index.records)):
             with suppress(DecodeError):
                 proposal = ProposalWithVotes.FromString(await self._attachment(number)).proposal
                 if charter.hash in (proposal.charter_hash, sha256(proposal.payload).digest()):
@@ -71,13 +81,11 @@ class DecisionLog:
 
     async def verify(self) -> None:
         """Verify all records, to find the charter in force. Raises `LedgerInvalid` at a missing attachment."""
-        while (number := self.sequence.size) < len(self._records):
-            attachment = await self._attachment(number)
-            with suppress(Unauthorized):
-                self.sequence.add(self._records[number], attachment)
-            with suppress(DecodeError):  # A clerk that was given a later charter skips records that voters enact.
-                proposal = ProposalWithVotes.FromString(attachment).proposal
-                self.chosen_ids.add(proposal, self.sequence.charters.get(proposal.charter_hash))
+        await self._index.verify(self._store)
+
+    async def keep_indexed(self) -> None:
+        """See `DecisionIndex.keep_saved`."""
+        await self._index.keep_saved(self._store)
 
     async def confirm_complete(self, ctx: Context) -> bool:
         """Return whether a quorum of witnesses confirms that the store has all the records that they have cosigned.
@@ -102,8 +110,7 @@ class DecisionLog:
         )
         record = write_record(facts, len(attachment), digest)
         await self._log.append([record])
-        self._records.append(record)
-        self.sequence.add(record, attachment)
+        self._index.append(record, attachment)
         self._appended.set()
 
     async def keep_cosigned(self, ctx: Context) -> None:
@@ -111,7 +118,7 @@ class DecisionLog:
         try:
             while True:
                 self._appended.clear()
-                if self.cosigned == len(self._records):
+                if self.cosigned == len(self._index.records):
                     await self._appended.wait()
                 before = self.cosigned
                 await self._log.seal()
@@ -146,7 +153,7 @@ class DecisionLog:
         """Return the proof of a record that the witnessed note includes."""
         return DecisionProof(
             number=number,
-            record=self._records[number],
+            record=self._index.records[number],
             inclusion_proof=await self._log.prove_inclusion(number, note.checkpoint.size),
             checkpoint=bytes(note),
             attachment=await self._attachment(number),
@@ -158,8 +165,7 @@ class DecisionLog:
         return None if number is None else ProposalWithVotes.FromString(await self._attachment(number))
 
     async def _attachment(self, number: int) -> bytes:
-        digest = attachment_digest(self._records[number])
-        return b"" if digest is None else await self._store.read(attachment_path(digest)) or b""
+        return await self._index.attachment(self._store, number)
 
 
 async def announce(charter: Charter, ctx: Context) -> None:

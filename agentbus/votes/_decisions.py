@@ -254,6 +254,12 @@ class DecisionSequence:
         self.charters[self.charter.hash] = self.charter
         return accepted
 
+    def add_verified(self, record: bytes, proposal_id: str | None) -> None:
+        """Take a record that was verified earlier, and does not change the charter. A skipped record has no id."""
+        if proposal_id is not None:
+            self.numbers[proposal_id] = self.size
+        self._advance(record)
+
     def _advance(self, record: bytes) -> None:
         self._tree.append(leaf_hash(record))
         self.roots.append(self._tree.root())

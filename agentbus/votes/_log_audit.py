@@ -16,7 +16,9 @@ from ._codec import DecisionProof
 from ._decisions import AcceptedProposal, DecisionSequence, attachment_digest, verified_proof, witnessed_checkpoint
 
 
-def verified_in_log(content: bytes, charter: Charter, folder: Path) -> tuple[DecisionProof, AcceptedProposal, int]:
+def verified_in_log(
+    content: bytes, charter: Charter, folder: Path
+) -> tuple[DecisionProof, AcceptedProposal, Charter, int]:
     """Verify a decision under the charter that was in force at its number.
 
     Args:
@@ -25,7 +27,7 @@ def verified_in_log(content: bytes, charter: Charter, folder: Path) -> tuple[Dec
         folder: The log's folder, which is not trusted.
 
     Returns:
-        The proof, the proposal, and the number of earlier records that were skipped.
+        The proof, the proposal, the charter that was in force, and the number of earlier records that were skipped.
 
     Raises:
         Unauthorized: The decision does not count.
@@ -44,16 +46,19 @@ def verified_in_log(content: bytes, charter: Charter, folder: Path) -> tuple[Dec
         raise LedgerInvalid(f"the log in {folder} is older than the decision. Copy the log again.")
     sequence = DecisionSequence(charter)
     for number, record in reader.records():
-        if number >= min(proof.number, checkpoint.size):
+        if number > proof.number or number >= checkpoint.size:
             break
         path = reader.prove_inclusion(number, checkpoint.size)
         if not verify_inclusion(leaf_hash(record), number, checkpoint.size, path, checkpoint.root):
             raise LedgerInvalid(f"record {number} in {folder} is not in the decision's history", index=number)
+        if number == proof.number:
+            break
         with suppress(Unauthorized):
             sequence.add(record, _attachment(folder, record))
     skipped = sequence.size - len(sequence.numbers)
-    verified_proof(content, sequence.charter)
-    return proof, sequence.add(proof.record, proof.attachment), skipped
+    in_force = sequence.charter
+    verified_proof(content, in_force)
+    return proof, sequence.add(proof.record, proof.attachment), in_force, skipped
 
 
 def _attachment(folder: Path, record: bytes) -> bytes:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -33,7 +32,7 @@ from ._ballots import MAX_PAYLOAD, Ballot, check_key_pair, chosen_id, nonce_for
 from ._charter import Charter, charter_from, check_charter, check_successor, type_name_of
 from ._client import RETRY_S, TAKEOVER_S, ClerkClient
 from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, ProposalWithVotes, SignedProposal
-from ._decisions import Decision, value_of, verified_decision
+from ._decisions import Decision, DecisionSequence, value_of, verified_decision
 from ._refusals import refused
 
 T = TypeVar("T", bound=Message | Charter)
@@ -41,8 +40,8 @@ T = TypeVar("T", bound=Message | Charter)
 MAX_DEADLINE_S = 366 * 86_400.0
 AWAITED: ContextVar[list[str]] = ContextVar("awaited proposals")
 """The proposals that the current `enacts` method is waiting for. The voter must go on voting meanwhile."""
-VERIFIED_CHARTERS: ContextVar[Mapping[bytes, Charter]] = ContextVar("verified charters")
-"""The charters that the voter of the current `enacts` method has found in the log, by hash."""
+VERIFIED_LOG: ContextVar[DecisionSequence | None] = ContextVar("verified log", default=None)
+"""The records that the voter of the current `enacts` method has read, which may be more than it has enacted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +89,8 @@ async def propose(
 
     Args:
         node: A `Node`, or the `Context` of a handler.
-        charter: The charter that is in force, such as `Voter.charter`.
+        charter: The charter that is in force, such as `Voter.charter`. In an `@enacts` method, that charter may have
+            been replaced by a later decision, and the proposal is then made under the newest charter.
         value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses. Put larger data
             into the content store, and propose its address.
         key: The key pair of the member that makes the proposal.
@@ -119,6 +119,8 @@ async def propose(
     if not 0 < deadline_s <= MAX_DEADLINE_S:
         raise ConfigurationError(f"deadline_s={deadline_s!r}: use a number of seconds above 0, and at most 366 days")
     payload = _payload(check_charter(charter), value)
+    if (log := VERIFIED_LOG.get()) and charter.hash in log.charters:
+        charter = log.charter
     deadline_us = bus_of(node).clock_us() + int(deadline_s * 1e6)
     nonce = random.randbytes(16) if id is None else nonce_for(id)  # It is not a secret, and a simulation seeds it.
     ballot = Ballot.create(charter, type_name_of(type(value)), payload, deadline_us, nonce, check_key_pair(key))
@@ -232,7 +234,7 @@ def _first_in(reply: ClerkReply, asked: SignedProposal, charter: Charter) -> tup
     name = first.check(its_charter)
     if first.proposal.nonce != asked.nonce:
         raise Unauthorized(f"the clerk sent a proposal other than {chosen!r}. Do not trust this clerk.")
-    verified = VERIFIED_CHARTERS.get({})
+    verified = log.charters if (log := VERIFIED_LOG.get()) else {}
     same_member = its_charter.hash in verified and any(
         each.member_of(asked.proposer) == name for each in verified.values()
     )

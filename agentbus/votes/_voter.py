@@ -7,6 +7,9 @@ else.
 An opinion must rest on the history that the proposal belongs to. It therefore waits until the voter has enacted the log
 up to the size that the clerk named with the proposal. A voter casts no vote while the clerk's log is shorter than its
 own, and stops permanently if the two logs contradict each other.
+
+User code sees only the enacted position, never the position up to which the log has been read. A starting voter's
+position is outdated, so its other behaviors wait until it has enacted the log that an active clerk first showed it.
 """
 
 from __future__ import annotations
@@ -23,10 +26,11 @@ from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import wait_for_event
+from .._lowlevel import close_gate
 from .._lowlevel.decorators import check_brackets, check_method
 from .._support._validation import plain, shown
 from ..agents._agent import Agent
-from ..agents._decorators import lifespan, on
+from ..agents._decorators import lifespan, on, on_start
 from ..agents._handler_context import Context
 from ..errors import (
     AgentBusError,
@@ -43,7 +47,7 @@ from ._charter import Charter, check_charter, type_name_of
 from ._client import RETRY_S, ClerkClient
 from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
 from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
-from ._proposing import AWAITED, VERIFIED_CHARTERS
+from ._proposing import AWAITED, VERIFIED_LOG
 
 A = TypeVar("A")
 T = TypeVar("T", bound=Message | Charter)
@@ -58,6 +62,9 @@ CATCH_UP_S = 2.0
 """Seconds for which an opinion waits for an `enacts` method that is itself waiting in `propose`."""
 REPORT_S = 60.0
 """Seconds after which a lasting problem is logged again."""
+FAILURES = 3
+"""After this many failures of an `enacts` method in a row, a starting voter refuses requests."""
+_close_gate = partial(close_gate, activity="has not enacted its log of decisions yet", exempt="_clerk_changed")
 _MARKS = "__agentbus_votes__"
 
 
@@ -72,8 +79,9 @@ def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
 
     The same holds for unknown enum values, and a warning is logged. The method is called once for each open proposal,
     and several calls can run at once. The voter first enacts the decisions that the clerk had logged when it listed the
-    proposal. To prevent a deadlock, it waits only 2 s while an `@enacts` method is itself waiting in `propose`. An
-    `@enacts` method must not wait for this voter's vote in any other way.
+    proposal. To prevent a deadlock, it waits only 2 s while an `@enacts` method is itself waiting in `propose`. The
+    voter's state and `Voter.charter` then lack the later decisions. An `@enacts` method must not wait for this voter's
+    vote in any other way.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -139,6 +147,12 @@ class Voter(Agent):
     clerk has fewer records than the voter has read. After a fork, restore the complete log before you restart the
     voter.
 
+    Until a starting voter has enacted the existing log, its requests, events and timers wait, it makes no bids, and its
+    node reports that it is not ready. Hooks and lifespans do not wait. Requests fail with the retryable error `Busy` if
+    the log cannot be read for 2 s, or if an `@enacts` method keeps failing. An `@enacts` method must not wait for a
+    voter's handlers, because they may be waiting too. The start takes time in proportion to the log's length, because
+    the voter verifies every decision, even with a saved `enacted`.
+
     Without a saved `enacted_root`, a voter cannot detect a fork that occurred before the voter started.
 
     Args:
@@ -147,7 +161,9 @@ class Voter(Agent):
         key: The member's key.
 
     Attributes:
-        charter: The charter in force, as far as the voter has read the log.
+        charter: The charter in force after the decisions that the voter has enacted, or skipped because of `enacted`.
+            In an ``@enacts(Charter)`` method, it is the new charter. In other `@enacts` methods, it is the charter
+            under which the decision was made.
         key: The member's key.
         enacted: The `Decision.number` of the last decision that the voter has applied, or -1 if there is none. When the
             voter starts, its `@enacts` methods receive only decisions with a higher number. To keep the number across
@@ -176,6 +192,10 @@ class Voter(Agent):
     async def _clerk_changed(self, event: ClerkChanged, ctx: Context) -> None:
         if ctx.topic == self.charter.name:
             self.__changed.set()
+
+    @on_start
+    async def _hold_back_behaviors(self, ctx: Context) -> None:
+        _close_gate(ctx)
 
     @lifespan
     async def _follow_clerk(self, ctx: Context) -> None:
@@ -214,6 +234,10 @@ class _VoterSession:
         self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
         self._considered: dict[str, asyncio.Task[None]] = {}
         self._last_decided = -1
+        self._last_enacted = -1  # Unlike a restored `Voter.enacted`, it is never ahead of `Voter.charter`.
+        self._last_at_start: int | None = None
+        self._gate = _close_gate(ctx)
+        self._read_problem = self._enact_problem = ""
         self._restored_size, self._restored_root = _parse_root(voter.enacted_root)
         self._awaited: list[str] = []
         self._progress = asyncio.Event()  # It is set and replaced when records have been read or enacted.
@@ -225,19 +249,52 @@ class _VoterSession:
         try:
             await self._read_log()
             self._check_position()
+            if self._last_at_start is None:
+                await self._find_start()
             if self._opinions:
                 await self._read_proposals()
             self._answered_s = self._ctx.now()
         except LogForked:
             raise
         except LedgerInvalid as error:
+            self._cannot_read(error)
             self._report(self._ctx.log.error, "a record cannot be verified, and later decisions wait", error)
         except AgentBusError as error:
             if self._ctx.now() - self._answered_s > POLL_S:
+                self._cannot_read(error)
                 self._report(self._ctx.log.warning, "the clerk does not answer", error)
+
+    async def _find_start(self) -> None:
+        """Determine the last decision that the voter must enact before its behaviors run."""
+        # A clerk also serves the records of an old backup. It lists proposals only if the witnesses confirm its log.
+        await self._clerk.open_proposals(self._considered)
+        if (listed := self._clerk.log_size) != self._sequence.size:
+            await self._read_log()
+        # The last records may be about to be cosigned. Until then nobody can enact them, so the wait is limited.
+        until_s = self._ctx.now() + POLL_S
+        while self._sequence.size < (listed or 0) and self._ctx.now() < until_s:
+            await asyncio.sleep(RETRY_S)
+            await self._read_log()
+        if (size := self._sequence.size) < (known := max(self._voter.enacted + 1, self._restored_size)):
+            self._cannot_read(f"the clerk shows {size} of {known} records. Restore the complete log.")
+        else:
+            self._last_at_start, self._read_problem = self._last_decided, ""
+            self._update_gate()
+
+    def _cannot_read(self, why: Exception | str) -> None:
+        if self._last_at_start is None:
+            self._read_problem = f"the voter is starting, and cannot read its log of decisions: {why}"
+            self._update_gate()
+
+    def _update_gate(self) -> None:
+        if self._last_at_start is None or self._last_enacted < self._last_at_start:
+            self._gate.refuse(self._read_problem or self._enact_problem)
+        elif not self._gate.opened.is_set():
+            self._gate.open()
 
     async def halt(self, error: LogForked) -> None:
         """Stop voting, and keep reporting the fork. Raising would restart the voter, and so erase its history."""
+        self._cannot_read(error)
         self._drop_opinions(keep=())
         while True:
             self._ctx.log.error("the log has forked, and the voter has stopped", error=str(error))
@@ -277,7 +334,8 @@ class _VoterSession:
                     if self._sequence.size == self._restored_size and self._sequence.roots[-1] != self._restored_root:
                         raise LogForked(self._restored_size)
                     if accepted is not None:
-                        self._voter.charter = self._sequence.charter
+                        self._read_problem = ""
+                        self._update_gate()
                         self._decided.put_nowait((accepted, proof))
                         self._last_decided = proof.number
                     await asyncio.sleep(0)  # Verifying a long history must not block the node.
@@ -293,18 +351,21 @@ class _VoterSession:
 
     async def enact(self) -> None:
         """Pass the decisions to the voter's methods, in order."""
-        VERIFIED_CHARTERS.set(self._sequence.charters)
+        VERIFIED_LOG.set(self._sequence)
         while True:
             accepted, proof = await self._decided.get()
+            self._voter.charter = accepted.successor or self._sequence.charters[accepted.ballot.proposal.charter_hash]
             if proof.number > self._voter.enacted:
                 handler = self._enactments.get(accepted.ballot.proposal.type)
                 if handler and self._can_decode(handler[0], accepted, proof.number):
                     self._awaited = []
                     AWAITED.set(self._awaited)
-                    await self._until_done(handler[1], partial(accepted.decision, handler[0], proof))
+                    await self._until_done(handler[1], partial(accepted.decision, handler[0], proof), enacting=True)
                 self._voter.enacted = proof.number
             if proof.number == self._voter.enacted and proof.number + 1 >= self._restored_size:
                 self._voter.enacted_root = f"{proof.number + 1}:{self._sequence.roots[proof.number + 1].hex()}"
+            self._last_enacted, self._enact_problem = proof.number, ""
+            self._update_gate()
             self._notify()
 
     def _can_decode(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> bool:
@@ -323,11 +384,11 @@ class _VoterSession:
         while self._sequence.size < min(size, self._clerk.log_size or 0):  # A new clerk may name a smaller size.
             await self._progress.wait()
         last = self._last_decided
-        while self._voter.enacted < last:
+        while self._last_enacted < last:
             if not await wait_for_event(self._progress, CATCH_UP_S) and self._awaited:
                 return
 
-    async def _until_done(self, method: str, argument: Callable[[], object]) -> object:
+    async def _until_done(self, method: str, argument: Callable[[], object], *, enacting: bool = False) -> object:
         """Call one of the voter's methods until it returns, and log each failure."""
         failures = 0
         while True:
@@ -338,6 +399,9 @@ class _VoterSession:
                 if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
                     raise
                 self._ctx.log.error("a method failed, and will be called again", behavior=method, exc_info=error)
+                if enacting and failures + 1 == FAILURES:
+                    self._enact_problem = f"the voter is starting, and its @enacts method {method!r} keeps failing"
+                    self._update_gate()
                 await asyncio.sleep(backoff_s(failures, 0.5, 30.0))
                 failures += 1
 

@@ -14,7 +14,7 @@ class Target(Message, package="climate"):
 class Boiler(Agent):
     @rpc(Target, Target)
     async def heat(self, target: Target, ctx: Context) -> Target:
-        rooms = await Bucket.open(ctx.transport, "rooms", realm=ctx.realm)
+        rooms = await Bucket.open(ctx, "rooms")
         await rooms.put(target.room, f"{target.celsius:g}".encode())
         await ctx.publish(target, topic=target.room)
         return target

@@ -189,7 +189,7 @@ async def live(seed: int, rounds: int, sample: int, url: str, *, patience_s: flo
             for name, share in (await market.round(number, UNITS)).items():
                 trust[name].append(share)
         await market.round(rounds, 0)  # collect outstanding refunds
-        books = await audit(market.bank.transport, market.ledger, realm=REALM)
+        books = await audit(market.bank, market.ledger)
         return _told(market, seed, rounds, sample, trust, books)
 
 

@@ -45,11 +45,33 @@ async def test_a_person_lists_votes_and_verifies(server, realm, tmp_path):
         assert (await vote("yes", proposal_id, "--key", "new.nk", *link)).status == 0
         (tmp_path / "decision").write_bytes(bytes(await waiting))
         store = InBucket("decisions")
-        await store.open(node.transport, realm)
+        await store.open(node)
         await download(store, tmp_path / "log")
     assert (await vote("verify", "decision")).status == 1
     checked = json.loads((await vote("verify", "decision", "--log", "log", "--json")).out)
     assert (checked["number"], sorted(checked["yes"])) == (1, ["east", "new", "north"])
+
+
+async def test_every_subcommand_shows_what_a_charter_changes(server, realm, tmp_path):
+    CHARTER.save(tmp_path / "city.toml")
+    KEYS["south"].save(tmp_path / "south.nk")
+    link = ("--url", server.url, "--realm", realm, "--timeout", "60")
+    rekeyed = replace(CHARTER, members={**CHARTER.members, "west": KEYS["new"].public}, needed=2)
+    text = f"replaces the key of 'west' with {KEYS['new'].public}; changes the threshold from 3 to 2"
+
+    async def vote(*words):
+        return (await agentbus("vote", *words, "--charter", "city.toml", cwd=tmp_path)).out
+
+    agents = {**witnesses(lambda name: Folder(tmp_path / name)), "clerk": Clerk(CHARTER, Folder(tmp_path / "log"), LOG)}
+    agents |= {name: Member(name) for name in NAMES[:2]}
+    async with Node(server.url, realm=realm, agents=agents) as node:
+        waiting = asyncio.create_task(propose(node, CHARTER, rekeyed, key=KEYS["north"]))
+        proposal_id = (await only_open(node)).id
+        assert text in await vote("ls", *link)
+        assert text in await vote("yes", proposal_id, "--key", "south.nk", *link)
+        (tmp_path / "decision").write_bytes(bytes(await waiting))
+    changes = json.loads(await vote("verify", "decision", "--json"))["changes"]
+    assert (changes["keys"], changes["needed"]) == ({"west": [KEYS["west"].public, KEYS["new"].public]}, [3, 2])
 
 
 class Payout(Message, package="votetest"):
@@ -108,7 +130,9 @@ async def test_a_clerk_in_a_folder_keeps_an_auditable_log(tmp_path):
     assert verified_in_log(bytes(decision), CHARTER, tmp_path / "log")[0].number == 1
     with pytest.raises(AgentBusError, match="never in force"):
         await city(replace(CHARTER, needed=1)).start()
-    for path in (tmp_path / "log" / "attached").iterdir():
-        path.unlink()
+    missing, altered = (tmp_path / "log" / "attached").iterdir()
+    missing.unlink()
+    altered.write_bytes(b"other")
+    assert [finding.index for finding in verify(tmp_path / "log").findings] == [0, 1]
     with pytest.raises(AgentBusError, match="missing"):
         verified_in_log(bytes(decision), CHARTER, tmp_path / "log")

@@ -24,6 +24,7 @@ ROOT = Path(__file__).parents[2]
         ("bench.gateways", "abe12dce"),
         ("bench.storage_rates", "ea65d06c"),
         ("bench.votes", "abe12dce"),
+        ("bench.votes_restarts", "abe12dce"),
     ],
 )
 def test_benchmark_imports_only_what_its_reference_release_has(module: str, commit: str) -> None:

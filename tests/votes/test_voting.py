@@ -62,10 +62,10 @@ def logged(sim, text):
     return [entry for entry in sim.logs if text in entry["event"]]
 
 
-async def forge(node, entries):
+async def forge(node, entries, store=None):
     """Write a log as a dishonest clerk would. An entry is a proposal with its voters, or the bytes of a record."""
-    store = InBucket("decisions")
-    await store.open(node.transport, node.subjects.realm)
+    store = store or InBucket("decisions")
+    await store.open(node)
     log = Log(store, LOG)
     await log.open()
     files, records = [], []
@@ -80,7 +80,7 @@ async def forge(node, entries):
         files.append((attachment_path(digest), content))
         record = Record(at_us=1, kind=Kind.DECIDED, agent="clerk", subject=ATTACHED, type=RECORD_TYPE)
         records.append(write_record(record, len(content), digest))
-    await store.write(files)
+    await store.put(files)
     await log.append(records)
     return store, files
 

@@ -9,8 +9,8 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass
 
-from ..._lowlevel import hub_transport
-from ..._lowlevel.storage import last_confirmed
+from ..._lowlevel import DEFAULT_REALM, Speaker, hub_transport, transport_and_realm
+from ..._lowlevel.storage import attach_bucket, last_confirmed
 from ...errors import StorageFailed
 from ...transports._interface import Transport
 from ._codec import read_record
@@ -29,7 +29,7 @@ from ._model import (
     malformed,
 )
 from ._transaction_rules import Posting, post
-from ._writer import fetch, open_ledger
+from ._writer import bucket_name, fetch
 
 QUIET_S = 1.0
 """Seconds without a message after which the auditor checks whether the stream has more."""
@@ -159,14 +159,16 @@ class Auditor:
             found.append(f"{HEAD}: counts {self._head.transactions} transactions, but there are {len(self._done)}")
         if self._head is None and self._done:
             found.append(f"{HEAD}: is missing, and there are {len(self._done)} transactions")
+        if self._head is None and not (self._done or self._kept or self._problems):
+            found.append(f"{HEAD}: is missing, and the ledger has no other records either")
         return found
 
 
 async def audit(
-    transport: Transport,
+    transport: Speaker | Transport,
     ledger: str = "escrow",
     *,
-    realm: str = "default",
+    realm: str = DEFAULT_REALM,
     config: EscrowConfig | None = None,
     timeout_s: float = 60.0,
 ) -> Audit:
@@ -175,18 +177,22 @@ async def audit(
     The audit reads until it has seen the last message, so it cannot finish while the ledger is written continuously.
 
     Args:
-        transport: `Node.transport` or `Context.transport`.
+        transport: A `Node` or a `Context`.
         ledger: The name of the ledger.
-        realm: The realm of the ledger.
-        config: The ledger's settings, if they are not the default.
+        realm: By default, the realm of the node or context, or ``default`` if you pass a bare transport.
+        config: Has no effect, because an audit neither creates nor changes the ledger.
         timeout_s: The timeout of the whole audit.
 
     Raises:
-        StorageFailed: The stream did not respond, or kept receiving messages until the timeout.
+        StorageFailed: The ledger does not exist or was never written. Or its stream did not respond, or kept
+            receiving messages until the timeout.
     """
-    bucket = await open_ledger(transport, ledger, realm=realm, config=config or EscrowConfig())
+    transport, realm = transport_and_realm(transport, realm)
+    bucket = await attach_bucket(transport, realm, bucket_name(ledger))
     transport = await hub_transport(transport, realm)
-    auditor, seen = Auditor(), 0
+    auditor, seen, written = Auditor(), 0, False
+    what = f"ledger {ledger!r} in the realm {realm!r}"
+    remedy = "Check the ledger's name, and pass a node of its realm, as in audit(node)."
     everything = f"$KV.{bucket.name}.>"
     try:
         async with asyncio.timeout(timeout_s), bucket.watch(after=0) as changes:
@@ -196,7 +202,7 @@ async def audit(
             while seen < end:
                 while seen < end and (entry := await changes.next(timeout_s=QUIET_S)) is not None:
                     auditor.read(entry.key, entry.value, deleted=entry.deleted)
-                    seen = entry.revision
+                    seen, written = entry.revision, written or entry.key != LEASE
                 if seen >= end:
                     end, _ = await fetch(bucket, HEAD, confirmed=True)
                 else:  # the awaited message may have been removed
@@ -206,4 +212,8 @@ async def audit(
         raise StorageFailed(
             f"ledger {ledger!r} could not be read to its end in {timeout_s:g} s. Stop its writers during the audit"
         ) from None
+    except StorageFailed as error:
+        raise StorageFailed(f"{what} is missing or cannot be read ({error}). {remedy}") from error
+    if not written:
+        raise StorageFailed(f"{what} was never written, so there is nothing to audit. {remedy}")
     return auditor.audit()

@@ -39,9 +39,13 @@ from ._machine import (
 from ._model import ROOM, Command, EscrowConfig, Receipt, Record
 
 
+def bucket_name(ledger: str) -> str:
+    return f"escrow-{ledger}"
+
+
 async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: EscrowConfig) -> Bucket:
     """Open or create the ledger's bucket. Raises `StorageFailed`, `NotConnected`."""
-    name = f"escrow-{ledger}"
+    name = bucket_name(ledger)
     return await Bucket.open(transport, name, realm=realm, replicas=config.replicas, max_bytes=config.max_bytes)
 
 

@@ -37,6 +37,7 @@ from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue
 from ._mailbox import Mailbox, part
 from ._running_handlers import Run, RunHistory, RunningHandlers
+from ._start_gate import StartGate
 
 SLICE_S = 0.002
 """Seconds for which a worker whose handlers never suspend may occupy the event loop."""
@@ -56,6 +57,7 @@ class BehaviorWorker(ABC):
 
     Attributes:
         tasks: the tasks, each with the request or the frame that it handles.
+        gate: while it is set, no handler starts.
         sampled: see `RunSource`.
         times: the times of the handlers, if the node has a `Monitor`.
         turns: the per-key queue, if the behavior has a `key`.
@@ -69,6 +71,7 @@ class BehaviorWorker(ABC):
         "_watches_queue",
         "contexts",
         "counters",
+        "gate",
         "handler",
         "host",
         "mailbox",
@@ -84,6 +87,7 @@ class BehaviorWorker(ABC):
         self.host = host
         self.spec = spec
         self.handler = handler
+        self.gate: StartGate | None = None
         self.counters = Counters()
         self.times: TimeHistogram | None = None
         limits = host.port.bus.limits
@@ -201,7 +205,10 @@ class BehaviorWorker(ABC):
 
     def resume(self) -> None:
         """Starts as many tasks as there is work for, if handlers may run."""
-        if self.host.running:
+        if self.gate is not None:
+            if self.gate.refusal and isinstance(self.spec, RpcSpec):
+                self.reject_waiting(self.gate.refusal)
+        elif self.host.running:
             busy = len(self.tasks) - len(self._fresh or ())
             ready = self.mailbox.size if self.turns is None else self.mailbox.size + self.turns.ready
             wanted = min(self.spec.concurrency, busy + ready)

@@ -201,7 +201,7 @@ class Bidder:
     def _decide(self, payload: bytes, terms: Terms, queue: float | None = None) -> Decision:
         """Returns the agent's current decision about a job."""
         host, spec = self._host, self._spec
-        if not host.running:
+        if not host.running or host.holds_back:
             return Decision(refusal=Busy(f"agent {host.name!r} is not running now"))
         try:
             job = spec.type.FromString(payload)

@@ -27,6 +27,7 @@ from ...peers import Electorate, PeerView
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._event_worker import EventWorker
 from .._behaviors._outcome_observer import OutcomeObserver, observed
+from .._behaviors._start_gate import StartGate
 from .._discovery_protocol import describe
 from .._durable._durable_worker import DurableWorker
 from .._failure_reports import FailureReporter
@@ -75,6 +76,7 @@ class AgentHost(ABC):
         "_rng",
         "agent",
         "ended",
+        "gate",
         "name",
         "port",
         "running",
@@ -93,6 +95,7 @@ class AgentHost(ABC):
         self.running = self.ended = False
         self.workers: dict[str, BehaviorWorker] = {}
         self.unsaved = None
+        self.gate: StartGate | None = None
         self._observer: OutcomeObserver | None = None
         self._log: FilteringBoundLogger | None = None
         self._rng: random.Random | None = None
@@ -102,6 +105,10 @@ class AgentHost(ABC):
     @property
     def restarting(self) -> bool:
         return self.state == "restarting"
+
+    @property
+    def holds_back(self) -> bool:
+        return self.gate is not None
 
     @abstractmethod
     def failed(self, behavior: str, error: Exception) -> None:
@@ -131,8 +138,25 @@ class AgentHost(ABC):
 
         return while_owner
 
+    def close_gate(self, activity: str, exempt: str) -> StartGate:
+        """Holds back the application's timers, and the messages of all behaviors but `exempt`. See `StartGate`."""
+        gate = self.gate = self.gate or StartGate(activity, self._gate_changed)
+        gate.refusal = ""
+        for worker in self.workers.values():
+            worker.gate = None if worker.spec.name == exempt else gate
+        return gate
+
+    def _gate_changed(self) -> None:
+        if self.gate is not None and self.gate.opened.is_set():
+            self.gate = None
+        for worker in self.workers.values():
+            worker.gate = worker.gate and self.gate
+            worker.resume()
+
     async def until_allowed(self, built_in: bool = False) -> None:
         """Waits until a tick may start. `built_in` says whether the timer belongs to agentbus."""
+        if self.gate is not None and not built_in:
+            await self.gate.opened.wait()
         ownership = self.unsaved.ownership if self.unsaved is not None and not built_in else None
         if ownership is not None and not ownership.is_fresh():
             await ownership.confirm(timer=True)

@@ -87,7 +87,14 @@ class SingletonRunner(AgentRunner):
 
         return while_held
 
+    def _gate_changed(self) -> None:
+        super()._gate_changed()
+        if self.gate is None and self._catch_up is not None:
+            self._catch_up.mark_stale()
+
     async def until_allowed(self, built_in: bool = False) -> None:
+        if self.gate is not None and not built_in:
+            await self.gate.opened.wait()
         await self._lease.wait_until_confirmed()
         if not built_in:
             await self.caught_up()

@@ -101,6 +101,10 @@ class CatchUp:
         if self._ended_stale:
             raise Busy("the singleton is stopping before it has handled its backlog. Send the request again.")
 
+    def mark_stale(self) -> None:
+        """Catch up again, because the durable events have been held back."""
+        self._interrupted = True
+
     def close(self) -> None:
         """Stop all tasks."""
         self._ended_stale |= bool(self._sources) and (self._was_interrupted() or self._catching_up is not None)

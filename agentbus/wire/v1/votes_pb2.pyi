@@ -108,6 +108,27 @@ class DecisionProof(_message.Message):
     attachment: bytes
     def __init__(self, number: _Optional[int] = ..., record: _Optional[bytes] = ..., inclusion_proof: _Optional[_Iterable[bytes]] = ..., checkpoint: _Optional[bytes] = ..., attachment: _Optional[bytes] = ...) -> None: ...
 
+class DecisionSegment(_message.Message):
+    __slots__ = ("entries",)
+    class Entry(_message.Message):
+        __slots__ = ("id", "valid", "new_charter", "nonce", "proposer", "member")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        VALID_FIELD_NUMBER: _ClassVar[int]
+        NEW_CHARTER_FIELD_NUMBER: _ClassVar[int]
+        NONCE_FIELD_NUMBER: _ClassVar[int]
+        PROPOSER_FIELD_NUMBER: _ClassVar[int]
+        MEMBER_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        valid: bool
+        new_charter: bool
+        nonce: bytes
+        proposer: bytes
+        member: str
+        def __init__(self, id: _Optional[str] = ..., valid: bool = ..., new_charter: bool = ..., nonce: _Optional[bytes] = ..., proposer: _Optional[bytes] = ..., member: _Optional[str] = ...) -> None: ...
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[DecisionSegment.Entry]
+    def __init__(self, entries: _Optional[_Iterable[_Union[DecisionSegment.Entry, _Mapping]]] = ...) -> None: ...
+
 class ClerkRequest(_message.Message):
     __slots__ = ("log", "propose", "cast", "outcome", "read", "list_open", "show", "propose_once", "find_first")
     class Cast(_message.Message):

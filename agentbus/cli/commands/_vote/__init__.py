@@ -7,6 +7,8 @@ collects the votes.
 for this proposal, and send the vote to the clerk. Only a member's first vote counts. If the members have replaced the
 charter that you give with --charter, these subcommands find and use the current charter.
 
+For a new charter, every subcommand also shows which members, keys, weights and thresholds change.
+
 'verify' checks a decision offline. It reads a file that contains the decision, serialized with `bytes(decision)`, and
 exits with status 1 if the decision is not valid. Without --log, it cannot check whether the charter had been replaced
 before the decision.

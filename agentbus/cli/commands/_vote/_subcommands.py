@@ -6,6 +6,7 @@ import asyncio
 import time
 from argparse import Namespace
 from contextlib import aclosing, suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from google.protobuf.message import DecodeError
 from agentbus.errors import ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.ledger._log_directory import content_of
 from agentbus.security import KeyPair
-from agentbus.votes import Charter
+from agentbus.votes import Charter, CharterDiff
 from agentbus.votes._ballots import Ballot, chosen_id, tally
 from agentbus.votes._charter import charter_from
 from agentbus.votes._client import ClerkClient
@@ -65,6 +66,8 @@ async def _list(arguments: Namespace, charter: Charter, known: KnownTypes) -> No
             output.note(f"A proposal is not shown: {error}")
             continue
         value, text = _shown(stored.proposal, known)
+        if (changes := _changes(stored.proposal, charter)) is not None:
+            facts["changes"], text = asdict(changes), f"{changes}. The new charter is {text}"
         if arguments.json:
             output.record({**facts, "value": value})
         cells = [str(facts[name]) for name in ("id", "type", "proposer", "yes", "no", "needed")]
@@ -108,7 +111,7 @@ async def _vote(arguments: Namespace, charter: Charter, known: KnownTypes) -> No
         vote = ballot.vote(arguments.act == "yes", key)
         member = ballot.check_vote(charter, vote)
         await clerk.cast(ballot, vote)
-    _print(arguments, {"id": ballot.id, "vote": arguments.act, "member": member}, ballot.proposal, known)
+    _print(arguments, {"id": ballot.id, "vote": arguments.act, "member": member}, ballot.proposal, charter, known)
 
 
 def _verify(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
@@ -116,8 +119,8 @@ def _verify(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
         content = content_of(Path(arguments.file))
     except OSError as error:
         raise ConfigurationError(f"there is no decision in {arguments.file}: {error.strerror}") from None
-    if arguments.log:
-        proof, accepted, skipped = verified_in_log(content, charter, Path(arguments.log))
+    if arguments.log is not None:
+        proof, accepted, charter, skipped = verified_in_log(content, charter, Path(arguments.log))
         if skipped:
             output.note(f"{skipped} earlier records were skipped. Check that --charter is the log's first charter.")
     else:
@@ -131,16 +134,30 @@ def _verify(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
         "yes": [name for name, yes in accepted.votes.items() if yes],
         "no": [name for name, yes in accepted.votes.items() if not yes],
     }
-    _print(arguments, facts, accepted.ballot.proposal, known)
+    _print(arguments, facts, accepted.ballot.proposal, charter, known)
 
 
-def _print(arguments: Namespace, facts: dict[str, Any], proposal: SignedProposal, known: KnownTypes) -> None:
+def _print(
+    arguments: Namespace, facts: dict[str, Any], proposal: SignedProposal, charter: Charter, known: KnownTypes
+) -> None:
     value, text = _shown(proposal, known)
+    facts = {**facts, "type": proposal.type}
+    changes = _changes(proposal, charter)
     if arguments.json:
-        output.record({**facts, "type": proposal.type, "value": value})
+        output.record({**facts, "value": value, **({} if changes is None else {"changes": asdict(changes)})})
     else:
-        tell(arguments, {**facts, "type": proposal.type})
+        tell(arguments, facts)
+        if changes is not None:
+            output.line(f"{'changes':<15} {changes}")
         output.line(f"{'value':<15} {text}")
+
+
+def _changes(proposal: SignedProposal, charter: Charter) -> CharterDiff | None:
+    """Return what a proposal changes in the charter, or None if it does not propose a valid charter."""
+    if proposal.type == CHARTER_TYPE:
+        with suppress(ConfigurationError):
+            return charter.diff(charter_from(proposal.payload))
+    return None
 
 
 def _is_complete(proposal: SignedProposal, known: KnownTypes) -> bool:

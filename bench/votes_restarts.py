@@ -1,0 +1,212 @@
+"""Measure restarts in voting: whether all voters end with one state, and how long a long log delays clerks and voters.
+
+Run ``python -m bench.votes_restarts``. With ``--against COMMIT``, that commit runs the same histories, and its standby
+takes over the same log. The exit status is 1 if a figure misses its limit.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from hashlib import sha256
+from pathlib import Path
+
+from agentbus import Context, Node, rpc
+from agentbus.ledger import InBucket, Kind, Log, Record, Witness
+from agentbus.ledger._codec import write_record
+from agentbus.ledger._log_store import ATTACHED, attachment_path
+from agentbus.observability._log_setup import configure
+from agentbus.testing import Cluster, Simulation
+from agentbus.votes import Charter, Clerk, Decision, Voter, enacts, propose, votes
+from agentbus.votes._ballots import Ballot, nonce_for
+from agentbus.votes._client import ClerkClient
+from agentbus.votes._codec import RECORD_TYPE, ClerkRequest, ProposalWithVotes
+from bench.votes import KEYS, LOG, SIGNERS, Agreeing, Choice, charter_of
+
+ROOT = Path(__file__).resolve().parents[1]
+ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT)}
+CHARTER = charter_of(4, 3)
+STEPS = 12
+Books = list[tuple[int, list[str]]]
+
+
+def witnesses() -> dict[str, Witness]:
+    return {name: Witness(InBucket(name), signer, logs=[CHARTER.log]) for name, signer in SIGNERS.items()}
+
+
+def command(call: str) -> list[str]:
+    """Return the command that calls a function of this module with the agentbus in the working directory."""
+    return [sys.executable, "-c", f"from bench.votes_restarts import *; configure('critical'); {call}"]
+
+
+class Bookkeeper(Voter):
+    """Slowly records the members at each decision. With `saved`, it continues from the state of that voter."""
+
+    def __init__(self, number: int, saved: Bookkeeper | None = None) -> None:
+        super().__init__(charter_of(4, 2), KEYS[number])
+        self.books: Books = []
+        if saved:
+            self.books, self.enacted, self.enacted_root = list(saved.books), saved.enacted, saved.enacted_root
+
+    @votes(Choice)
+    @votes(Charter)
+    async def agree(self, proposal: object, ctx: Context) -> bool:
+        return True
+
+    @enacts(Choice)
+    async def book(self, decision: Decision[Choice], ctx: Context) -> None:
+        await asyncio.sleep(ctx.rng.choice((0.0, 0.05, 1.0)))
+        self.books.append((decision.number, sorted(self.charter.members)))
+
+    @rpc(Choice, Choice)
+    async def position(self, request: Choice, ctx: Context) -> Choice:
+        return Choice(value=self.enacted)
+
+
+def history(seed: int) -> tuple[bool, int]:
+    """Return whether any voter ends with a wrong state, and how many restarted voters answered from an old state."""
+
+    async def scenario(sim: Simulation) -> tuple[bool, int]:
+        charter, outdated = charter_of(4, 2), 0
+        expected: Books = []
+        hall = await sim.node("hall", agents={**witnesses(), "clerk": Clerk(charter, InBucket("log"), LOG)})
+        voters = [Bookkeeper(number) for number in range(3)]
+        nodes = [await sim.node(f"m{number}", agents={f"m{number}": voter}) for number, voter in enumerate(voters)]
+        for step in range(STEPS):
+            if sim.rng.random() < 0.3:
+                new = replace(charter, members=charter_of(sim.rng.randint(3, 9), 2).members)
+                assert await propose(hall, charter, new, key=KEYS[0])
+                charter = new
+            else:
+                assert await propose(hall, charter, Choice(value=step), key=KEYS[0])
+                expected.append((step, sorted(charter.members)))
+            if sim.rng.random() < 0.3:
+                number = sim.rng.randrange(3)
+                await sim.rng.choice((nodes[number].stop, nodes[number].abort))()
+                voters[number] = Bookkeeper(number, sim.rng.choice((None, voters[number])))
+                nodes[number] = await sim.node(f"restart{step}", agents={f"m{number}": voters[number]})
+                if sim.rng.random() < 0.5:
+                    outdated += (await hall.request(Choice(), Choice, to=f"m{number}")).value < step
+        await sim.until(lambda: all(voter.enacted == STEPS - 1 for voter in voters))
+        await sim.sleep(1)
+        return any((voter.books, voter.charter) != (expected, charter) for voter in voters), outdated
+
+    return Simulation(seed=seed).run(scenario)
+
+
+def histories(name: str, tree: Path, seeds: int) -> bool:
+    call = command(f"print(json.dumps([history(seed) for seed in range({seeds})]))")
+    results = json.loads(subprocess.check_output(call, cwd=tree, env=ENVIRONMENT))
+    wrong, outdated = (sum(column) for column in zip(*results, strict=True))
+    print(f"{name}: a voter's state is wrong in {wrong} of {seeds} histories; {outdated} outdated answers", flush=True)
+    return not (wrong or outdated)
+
+
+def ballot_for(number: int) -> Ballot:
+    payload = Choice(value=number).SerializeToString()
+    return Ballot.create(CHARTER, "bench.votes.Choice", payload, 1 << 62, nonce_for(f"choice-{number}"), KEYS[0])
+
+
+async def write_log(node: Node, decisions: int) -> None:
+    """Store a log without an index, in which each decision has a chosen id and three votes."""
+    store = InBucket("log")
+    await store.open(node)
+    await (log := Log(store, LOG)).open()
+    facts = Record(at_us=1, kind=Kind.DECIDED, agent="clerk", subject=ATTACHED, type=RECORD_TYPE)
+    for first in range(0, decisions, 256):
+        contents = [
+            ProposalWithVotes(proposal=one.proposal, votes=[one.vote(True, k) for k in KEYS[:3]]).SerializeToString()
+            for one in map(ballot_for, range(first, min(first + 256, decisions)))
+        ]
+        await store.put([(attachment_path(sha256(content).digest()), content) for content in contents])
+        await log.append([write_record(facts, len(content), sha256(content).digest()) for content in contents])
+    await log.seal()
+    await store.close()
+
+
+async def host_clerk(url: str) -> None:
+    async with Node(url, agents=[Clerk(CHARTER, InBucket("log"), LOG)]):
+        print("started", flush=True)
+        await asyncio.to_thread(sys.stdin.read)
+
+
+async def decide(node: Node, number: int) -> float:
+    """Return the seconds until a new proposal is decided and cosigned."""
+    began_s, ballot, clerk = time.monotonic(), ballot_for(number), ClerkClient(node, CHARTER, 3600)
+    while not (await clerk.ask(ClerkRequest(propose_once=ballot.proposal))).state:  # noqa: ASYNC110
+        await asyncio.sleep(0.05)
+    for key in KEYS[:3]:
+        await clerk.cast(ballot, ballot.vote(True, key))
+    while not (records := (await clerk.ask(ClerkRequest(outcome=ballot.id))).records):  # noqa: ASYNC110
+        await asyncio.sleep(0.05)
+    assert records[0].number == number
+    return time.monotonic() - began_s
+
+
+async def takeovers(decisions: int, reference: dict[str, Path]) -> bool:
+    async with Cluster(3) as cluster, Node(cluster.url, agents=witnesses()) as node, AsyncExitStack() as processes:
+
+        async def start_clerk(tree: Path) -> asyncio.subprocess.Process:
+            call, pipe = command(f"asyncio.run(host_clerk({cluster.url!r}))"), subprocess.PIPE
+            process = await asyncio.create_subprocess_exec(*call, cwd=tree, env=ENVIRONMENT, stdin=pipe, stdout=pipe)
+            processes.push_async_callback(process.wait)
+            processes.callback(lambda: process.returncode is None and process.kill())
+            assert process.stdout is not None
+            assert await process.stdout.readline()
+            return process
+
+        await write_log(node, decisions)
+        active = await start_clerk(ROOT)
+        print(f"first start with {decisions} decisions and no index: {await decide(node, decisions):.1f} s", flush=True)
+        began_s, voter = time.monotonic(), Agreeing(CHARTER, KEYS[9])
+        async with Node(cluster.url, agents=[voter]):
+            for _ in range(decisions + 1):
+                await voter.enacted_s.get()
+            print(f"start of a voter: {time.monotonic() - began_s:.1f} s", flush=True)
+        standbys = [("this version", ROOT, age_s) for age_s in (5, 5, 0, 0)]
+        standbys += [(name, tree, 5) for name, tree in reference.items()]
+        met = True
+        for number, (name, tree, age_s) in enumerate(standbys, decisions + 1):
+            standby = await start_clerk(tree)
+            await asyncio.sleep(age_s)
+            active.kill()
+            active, took_s = standby, await decide(node, number)
+            print(f"{name}: from the kill to a decision, standby started {age_s} s earlier: {took_s:.1f} s", flush=True)
+            met &= tree != ROOT or took_s <= 5
+        return met
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seeds", type=int, default=200, help="the number of histories; 0 skips them")
+    parser.add_argument("--decisions", type=int, default=20_000, help="the length of the log; 0 skips the takeovers")
+    parser.add_argument("--against", metavar="COMMIT", help="also measure this commit")
+    arguments = parser.parse_args()
+    configure("critical")
+    met = True
+    with tempfile.TemporaryDirectory() as folder:
+        reference: dict[str, Path] = {}
+        if arguments.against:
+            archive = subprocess.check_output(["git", "archive", arguments.against, "agentbus"], cwd=ROOT)
+            subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+            reference[arguments.against] = Path(folder)
+        if arguments.seeds:
+            met &= histories("this version", ROOT, arguments.seeds)
+            for name, tree in reference.items():
+                histories(name, tree, arguments.seeds)
+        if arguments.decisions:
+            met &= asyncio.run(takeovers(arguments.decisions, reference))
+    print("ok" if met else "MISSED: all states must be right, and a takeover may take 5 s")
+    return 0 if met else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
