@@ -105,11 +105,13 @@ def main(words: Sequence[str] | None = None) -> int:
         return _guarded(words)
     except KeyboardInterrupt:
         return INTERRUPTED
-    except BrokenPipeError:
-        _stop_writing()
-        return UNREAD
-    except Exception as error:  # A traceback can contain text from other machines, so it passes the filter too.
-        print_traceback(error)
+    except Exception as error:
+        from agentbus._support._file_operations import is_broken_pipe
+
+        if is_broken_pipe(error):
+            _stop_writing()
+            return UNREAD
+        print_traceback(error)  # A traceback can contain text from other machines, so it passes the filter too.
         return 1
 
 
@@ -135,11 +137,13 @@ def _guarded(words: Sequence[str]) -> int:
 
 
 def _execute(words: Sequence[str]) -> int:
+    from agentbus._concurrency._platform import raise_open_file_limit
     from agentbus.runtime._environment_credentials import join_override, uses_environment
 
     from ._secret_arguments import register_secrets
 
     register_secrets(words)
+    raise_open_file_limit()
     execute, arguments = parse(words)
     if words[0] in ("run", "gateway"):
         return execute(arguments)
@@ -226,6 +230,6 @@ def _stop_writing() -> None:
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
-        except BrokenPipeError:
+        except OSError:
             os.dup2(nothing, stream.fileno())
     os.close(nothing)

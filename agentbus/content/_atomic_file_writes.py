@@ -30,7 +30,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Self
 
-from .._support._file_operations import sync_path
+from .._support._file_operations import sync_file, sync_path
 from ._cid import Buffer
 from ._file_lock import POLL_S, HeldLock, try_lock_file, try_lock_folder
 
@@ -88,7 +88,7 @@ class Staging:
                 _copy_permissions(replaces, old, descriptor)
             _write_all(descriptor, chunks)
             if not os.access(path, os.R_OK):  # `commit` cannot open it again
-                os.fsync(descriptor)
+                sync_file(descriptor)
         finally:
             os.close(descriptor)
         self._unsynced.append(path)
@@ -195,7 +195,7 @@ def write_in_place(path: Path, chunks: Iterable[Buffer]) -> None:
         _write_all(descriptor, chunks)
         mode = os.fstat(descriptor).st_mode
         if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
-            os.fsync(descriptor)
+            sync_file(descriptor)
     finally:
         os.close(descriptor)
 

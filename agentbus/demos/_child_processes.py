@@ -20,6 +20,7 @@ from pathlib import Path
 from subprocess import PIPE
 from typing import Any, Self, cast
 
+from agentbus._concurrency._platform import SIGKILL, terminate_self
 from agentbus._concurrency._process import ChildProcess, read_pipe
 from agentbus._concurrency._tasks import OwnedTasks, background, wait_for_event
 from agentbus.transports.embedded._server_guardian import file_tail
@@ -94,7 +95,7 @@ class ChildProcesses:
 
     def kill(self, name: str) -> None:
         """Kill a child with SIGKILL."""
-        self._signal(name, signal.SIGKILL)
+        self._signal(name, SIGKILL)
 
     def stop(self, name: str) -> None:
         """Freeze a child with SIGSTOP."""
@@ -135,7 +136,7 @@ class ChildProcesses:
 
     # -- inside ----------------------------------------------------------------------------------------------------
 
-    def _signal(self, name: str, number: signal.Signals) -> None:
+    def _signal(self, name: str, number: int) -> None:
         if name in self._running:
             self._running[name].send_signal(number)
 
@@ -213,14 +214,14 @@ class ParentPipe:
         hard = threading.Timer(RESTART_WITHIN_S, os._exit, (RESTARTED,))
         hard.daemon = True
         hard.start()
-        os.kill(os.getpid(), signal.SIGTERM)
+        terminate_self()
 
     async def listen(self, hear: Callable[[Mapping[str, Any]], None] = lambda _: None) -> None:
         """Pass the demo's messages to `hear` until the pipe closes, and then send SIGTERM to this process."""
         async with read_pipe(sys.stdin) as lines:
             async for line in lines:
                 hear(json.loads(line))
-        os.kill(os.getpid(), signal.SIGTERM)
+        terminate_self()
 
 
 def environment() -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import signal
 import sys
 import tempfile
 import time
@@ -17,6 +16,7 @@ from rich.console import Console
 from rich.live import Live
 
 from agentbus import AgentBusError
+from agentbus._concurrency._platform import STOP_SIGNALS, add_signal_handler
 from agentbus._concurrency._tasks import spawn
 
 from ._child_processes import MemberFailed
@@ -89,8 +89,8 @@ async def _cancel_on_signal(work: Coroutine[Any, Any, T], signals: list[int]) ->
         signals.append(number)
         task.cancel()
 
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stop, number)
+    for number in STOP_SIGNALS:
+        add_signal_handler(asyncio.get_running_loop(), number, stop)
     return await task
 
 

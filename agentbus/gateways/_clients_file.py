@@ -11,7 +11,6 @@ a client with a key and ``users``.
 from __future__ import annotations
 
 import json
-import os
 import re
 import secrets
 import tomllib
@@ -23,7 +22,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from .._support._file_operations import lock
+from .._support._file_operations import lock, open_file
 from .._support._subjects import check_name
 from ..conversations import Budget
 from ..conversations.budgets._model import with_user_limit
@@ -188,7 +187,7 @@ def add_client(path: Path, name: str, agents: Sequence[str]) -> str:
     if agents:
         entry += f"agents = {json.dumps([check_name(agent, 'agent') for agent in agents])}\n"
     try:
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "w") as file:
+        with open(path, "a", encoding="utf-8", opener=open_file) as file:
             lock(file.fileno(), wait=True)
             text = read_text(path)
             if any(client.name == name for client in parse_clients(text, path)):

@@ -19,7 +19,7 @@ class Folder:
     Pass the store to a `Ledger` or a `Witness`, which calls the store's methods for you.
 
     Each batch of records is appended to a journal and synced, and then survives ``kill -9``. It also survives a power
-    failure if the disk honors ``fsync``. On macOS, full durability would need ``F_FULLFSYNC``, which is not used. Until
+    failure if the disk honors ``fsync``, or ``F_FULLFSYNC`` on macOS. Until
     the next checkpoint, a record has only checksums. A damaged last batch is treated as an interrupted write, and
     discarded. The file system must support ``flock``.
 

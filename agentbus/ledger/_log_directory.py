@@ -22,7 +22,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from .._support._file_operations import lock, open_locked, replace_file, sync_path
+from .._support._file_operations import (
+    create_private_folder,
+    lock,
+    open_file,
+    open_locked,
+    replace_file,
+    sync_file,
+    sync_path,
+)
 from ..errors import LedgerInvalid, StorageFailed
 from ._log_store import JOURNAL, Batch
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
@@ -78,7 +86,7 @@ class LogDirectory:
 
     def open(self) -> None:
         """Lock the folder for this process. Raises `LedgerInvalid` if another process has locked it."""
-        self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_private_folder(self.root)
         self._linked.clear()
         self.turn_journal()  # An earlier run may have ended without `close`, so its segment is read again.
         if self._lock is not None:
@@ -90,7 +98,8 @@ class LogDirectory:
         if self._lock is None:
             raise LedgerInvalid(f"{self.root} is being written by another process: a log has one writer")
         self._sync_at_once = syncing_all(self.root)
-        self._folder = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        if self._sync_at_once is not None:
+            self._folder = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
     def close(self) -> None:
         """Unlocks the folder, after running writes have ended."""
@@ -107,13 +116,11 @@ class LogDirectory:
     def is_written(self) -> bool:
         """Return whether a process has the log open for writing."""
         try:
-            descriptor = os.open(self.root / LOCK, os.O_RDONLY)
+            descriptor = open_file(self.root / LOCK, os.O_RDONLY)
         except OSError:
             return False
         try:
             return not lock(descriptor, shared=True)
-        except ImportError:  # Without file locks, as on Windows, no process can open a log for writing.
-            return False
         except OSError:
             return True
         finally:
@@ -221,14 +228,14 @@ class LogDirectory:
             self._damaged = True
             _write_all(segment, _HEAD.pack(len(content), zlib.crc32(content)) + content)
             if self._sync:
-                os.fdatasync(segment)
+                sync_file(segment, times=False)
             self._damaged = False
             self._length += _HEAD.size + len(content)
 
     def _begin_segment(self, first: int) -> int:
         path = self.root / f"{JOURNAL}{first:020}"
         path.parent.mkdir(exist_ok=True)
-        segment = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        segment = open_file(path, os.O_RDWR | os.O_CREAT)
         self._segment, self._length, self._damaged = segment, os.lseek(segment, 0, os.SEEK_END), False
         self._sync_folders({path.parent})
         return segment
@@ -333,7 +340,7 @@ def content_of(path: Path, most: int = MAX_FILE) -> bytes:
     Raises:
         OSError: The path cannot be read, is not a regular file, or has more than `most` bytes.
     """
-    descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_CLOEXEC", 0))
+    descriptor = open_file(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))
     with os.fdopen(descriptor, "rb", buffering=0) as file:
         about = os.fstat(descriptor)
         if stat.S_ISDIR(about.st_mode):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import time
 from abc import ABC, abstractmethod
 from typing import Self
@@ -68,7 +67,7 @@ class CpuSampler(PeriodicSampler):
     def __init__(self) -> None:
         super().__init__()
         self.lags_s: list[float] = []
-        self._began = (time.monotonic(), _processor_s())
+        self._began = (time.monotonic(), time.process_time())
         self._due = time.monotonic() + PERIOD_S
 
     async def _look(self) -> None:
@@ -83,14 +82,9 @@ class CpuSampler(PeriodicSampler):
     def processor(self) -> float:
         """Return the share of one CPU core that the process has used since the sampler was created. It can exceed 1."""
         began_s, used_s = self._began
-        return (_processor_s() - used_s) / max(1e-9, time.monotonic() - began_s)
+        return (time.process_time() - used_s) / max(1e-9, time.monotonic() - began_s)
 
     def lag_s(self) -> float:
         """Return the 99th percentile of the event loop lag, in seconds."""
         lags = sorted([*self.lags_s, self._late_s()])
         return lags[min(len(lags) - 1, int(len(lags) * 0.99))]
-
-
-def _processor_s() -> float:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return used.ru_utime + used.ru_stime

@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self
 
+from .._concurrency._platform import require_unix
 from ._send_rate_profiles import SendRate
 
 BREATH_S = 0.001
@@ -31,6 +32,7 @@ class Alarm:
     """
 
     def __init__(self) -> None:
+        require_unix("a load test at a fixed rate", "Set the number of concurrent requests instead")
         self._loop = asyncio.get_running_loop()
         self._waiter: asyncio.Future[None] | None = None
 

@@ -13,9 +13,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from .. import _upward as upward
+from .._concurrency._platform import require_unix
 from .._concurrency._tasks import cancel
+from .._support._file_operations import WINDOWS
 from .._support._state_folders import REPLICATED, content_folder
-from ..errors import Closed
+from ..errors import Closed, ContentFailed
 from ..messaging._bus import Bus
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._encoding._inbound_message import Inbound
@@ -56,6 +58,7 @@ class LazyContentService:
         self._folder = folder
         self._process = os.getpid()
         self._station: upward.ContentBackend | None = None
+        answers = answers and not WINDOWS
         listeners = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
         self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in listeners]
         self._timer: TimerHandle | None = None
@@ -76,6 +79,7 @@ class LazyContentService:
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
+            require_unix("the content store", error=ContentFailed)
             self._station = upward.ContentBackend(self._bus, self._port, self._folder, self._hosted)
             for questions in self._questions:
                 questions.unsubscribe()  # The backend has its own subscriptions.
@@ -113,6 +117,8 @@ class LazyPayloadStore:
 
     def _open(self) -> PayloadStore:
         if self._store is None:
+            feature = "the content store, which carries messages above the broker's size limit,"
+            require_unix(feature, "Send smaller messages, raise the server's max_payload", ContentFailed)
             self._store = upward.LargeMessageStore(self._port, self._content.station, self._streams)
         return self._store
 

@@ -96,10 +96,9 @@ class ProcessRestart:
         """Wait, and then replace this process with a new run of its program. Returns only after SIGTERM or SIGINT."""
         if not asyncio.run(self._pause(node, error)):
             return
-        os.environ[_VARIABLE] = f"{self._pauses.restarts}:{node}"
         with suppress(OSError):
             os.chdir(_FIRST_DIRECTORY)
-        restart_program()
+        restart_program({_VARIABLE: f"{self._pauses.restarts}:{node}"})
 
     async def _pause(self, node: str, error: Exception) -> bool:
         """Wait before a restart, and return False if a signal ends the wait.

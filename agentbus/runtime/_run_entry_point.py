@@ -11,6 +11,7 @@ from functools import cache, partial
 from typing import Any
 
 from .. import _upward as upward
+from .._concurrency._platform import raise_open_file_limit
 from .._concurrency._tasks import background, spawn
 from ..agents._agent import Agent
 from ..collector import short_pauses
@@ -200,6 +201,7 @@ async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
 
 def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
     """Runs a coroutine on uvloop if it is installed, and otherwise on the default asyncio loop."""
+    raise_open_file_limit()
     try:
         import uvloop
     except ImportError:

@@ -15,7 +15,9 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any
 
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
+from .._concurrency._platform import STOP_SIGNALS, accept_stop_requests
+
+SIGNALS = STOP_SIGNALS
 
 _UNUSED = getattr(signal, "SIGURG", signal.SIGTERM)
 
@@ -43,6 +45,7 @@ def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
     for number in SIGNALS:
         if signal.getsignal(number) is not _on_signal:
             _before[number] = signal.signal(number, _on_signal)
+    accept_stop_requests()
 
     def end() -> None:
         if _waiting.pop(key, None) is None or _waiting:

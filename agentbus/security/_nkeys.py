@@ -30,8 +30,8 @@ from nacl.bindings import (
 from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.signing import SigningKey
 
+from .._support._file_operations import open_file, permissions, restrict_command
 from .._text._secret_masking import register_if_secret
-from .._text._terminal_escaping import shell_word
 from ..errors import ConfigurationError, Unauthorized
 
 SEED_BYTES = 32
@@ -138,7 +138,7 @@ class KeyPair:
         """Save the key pair to a new file of mode 0600. Raises `ConfigurationError` if the file exists."""
         path = Path(path)
         try:
-            handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            handle = open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         except FileExistsError:
             raise ConfigurationError(
                 f"{path} already exists, and a key is never overwritten. Choose another path."
@@ -192,9 +192,9 @@ def read_private(path: Path) -> str:
     """
     register_if_secret(path)
     with path.open(encoding="utf-8") as file:
-        if (mode := os.fstat(file.fileno()).st_mode) & 0o027:
+        if (mode := permissions(file.fileno())) & 0o027:
             access = "changed" if mode & 0o022 else "read"
-            raise ConfigurationError(f"{path} can be {access} by others. Run: chmod 600 {shell_word(path)}")
+            raise ConfigurationError(f"{path} can be {access} by others. Run: {restrict_command(path)}")
         return file.read().removeprefix("\ufeff")  # Some editors add a byte order mark.
 
 

@@ -6,13 +6,13 @@ folder or into shared memory, and is lost with the container.
 
 from __future__ import annotations
 
-import os
 import stat
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from .._support._file_operations import create_private_folder, is_own, permissions, user_id
 from .._support._state_folders import state_home
 from ..errors import ConfigurationError
 from ._credentials import RealmFile
@@ -45,7 +45,7 @@ def existing_identity_folders(realm: RealmFile) -> list[Path]:
 
 
 def _parents() -> list[Callable[[], Path]]:
-    private = f"agentbus-{os.getuid()}"
+    private = f"agentbus-{user_id()}"
     return [
         lambda: state_home() / "identities",
         lambda: Path(tempfile.gettempdir(), private),
@@ -55,12 +55,11 @@ def _parents() -> list[Callable[[], Path]]:
 
 def _private(folder: Path) -> Path:
     """Create a folder. Raises `OSError` if it exists, and another user could replace its files."""
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    create_private_folder(folder)
     return _checked(folder)
 
 
 def _checked(folder: Path) -> Path:
-    found = folder.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & stat.S_IWOTH:
+    if not stat.S_ISDIR(folder.lstat().st_mode) or not is_own(folder) or permissions(folder) & stat.S_IWOTH:
         raise PermissionError(folder)
     return folder

@@ -14,7 +14,6 @@ import contextlib
 import json
 import secrets
 import shutil
-import signal
 import socket
 import tempfile
 from collections.abc import Collection, Mapping
@@ -24,6 +23,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from .._concurrency._process import ChildProcess
+from .._support._file_operations import replace_file
 from ..errors import ConfigurationError, ServerFailed
 from ..transports.embedded._guardian_launcher import find_server
 from ..transports.embedded._server_guardian import file_tail
@@ -142,11 +142,11 @@ class Cluster:
 
     def freeze(self, index: int) -> None:
         """Pause one server with SIGSTOP. Its connections stay open, but it does not respond."""
-        self._processes[index].send_signal(signal.SIGSTOP)
+        self._processes[index].freeze()
 
     def thaw(self, index: int) -> None:
         """Resume a frozen server."""
-        self._processes[index].send_signal(signal.SIGCONT)
+        self._processes[index].thaw()
 
     def partition(self, first: Collection[int], second: Collection[int], *, one_way: bool = False) -> None:
         """Silently hold back the traffic between two groups of servers, in addition to earlier partitions.
@@ -245,8 +245,7 @@ class Cluster:
         folder = self._home(index)
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "server.conf"
-        config.touch(mode=0o600)
-        config.write_text(self._config(index, folder), "utf-8")
+        replace_file(config, self._config(index, folder).encode(), sync=False)
         return config.name
 
     def _launch(self, index: int) -> None:

@@ -174,6 +174,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self._thread = threading.get_ident()
         self.breaches: list[NotSimulated] = []
         super().__init__(self._virtual)
+        self._clock_resolution = 1e-9  # asyncio fires timers early by the real clock's resolution: 16 ms on Windows.
         self._virtual.is_idle = self._only_samples
 
     def _only_samples(self) -> bool:

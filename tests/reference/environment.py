@@ -63,6 +63,10 @@ VARIABLES = {
         "The nats-server binary that agentbus starts. It must be version 2.14 or newer. "
         "A wrapper script must use `exec`.",
     ),
+    "AGENTBUS_RESTART_FILE": (
+        "none",
+        "Set by `run(healing=True)` on Windows, for the next restart. Do not set it yourself.",
+    ),
     "AGENTBUS_RESTARTED": (
         "none",
         "Set by `run(healing=True)` when it restarts the program. It holds the number of restarts and the node's name. "

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import agentbus
+from agentbus._concurrency._platform import send_with_sockets
 from agentbus._concurrency._process import ChildProcess
 
 MAX_LINE_BYTES = 1 << 28
@@ -91,7 +92,7 @@ class SupervisedProcess:
     def reply(self, sockets: Sequence[socket.socket] = (), **message: Any) -> None:
         """Answer a call of `ParentLink.call`. The child gets its own copy of each socket."""
         with suppress(OSError):  # The child has ended.
-            socket.send_fds(self._replies, [json.dumps(message).encode()], [each.fileno() for each in sockets])
+            send_with_sockets(self._replies, json.dumps(message).encode(), sockets)
 
 
 @asynccontextmanager

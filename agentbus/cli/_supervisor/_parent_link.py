@@ -7,14 +7,13 @@ process when the socket closes. This works even if a handler blocks the event lo
 from __future__ import annotations
 
 import json
-import os
-import signal
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from agentbus._concurrency._platform import exit_within, receive_with_sockets
 from agentbus.errors import Closed
 
 ORPHAN_S = 3.0
@@ -53,19 +52,13 @@ class ParentLink:
         """Send a message, and block until the parent has replied. Raises `Closed` if the parent is stopping."""
         self.send(**message)
         with suppress(OSError):
-            body, descriptors, _, _ = socket.recv_fds(self._replies, 1 << 16, MAX_SOCKETS)
-            for descriptor in descriptors:
-                os.set_inheritable(descriptor, False)
+            body, sockets = receive_with_sockets(self._replies, MAX_SOCKETS)
             if body:
-                return json.loads(body), [socket.socket(fileno=each) for each in descriptors]
+                return json.loads(body), sockets
         raise Closed("the parent process is stopping")
 
     def _read(self) -> None:
         with suppress(OSError, ValueError), self._lines.makefile("rb") as lines:
             for line in lines:
                 self.on_message(json.loads(line))
-        # The kernel ends the process at this alarm, even if no Python code can run any more.
-        signal.setitimer(signal.ITIMER_REAL, self._drain_s + ORPHAN_S)
-        os.kill(os.getpid(), signal.SIGTERM)
-        threading.Event().wait(self._drain_s + ORPHAN_S)
-        os.kill(os.getpid(), signal.SIGKILL)  # The program has its own handler for the alarm.
+        exit_within(self._drain_s + ORPHAN_S)

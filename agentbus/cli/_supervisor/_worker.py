@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._platform import PASSES_SOCKETS
 from agentbus._support._shared_listeners import SharedListeners
 from agentbus._support._subjects import worker_number
 from agentbus.agents._agent import Agent, is_singleton
@@ -124,7 +125,7 @@ async def _host(
             raise OSError(reply["error"])
         return sockets
 
-    SharedListeners.source = listen
+    SharedListeners.source = listen if PASSES_SOCKETS else None
     identity = arguments.identity
     if identity is not None and not is_whole_node(arguments):
         from agentbus.security._worker_identity import WorkerIdentity

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from agentbus._concurrency._backoff import backoff_s
+from agentbus._concurrency._platform import SIGKILL
 from agentbus._concurrency._tasks import cancel, cancel_and_wait, spawn
 from agentbus._support._shared_listeners import open_listeners
 from agentbus._support._subjects import check_name, worker_name
@@ -41,7 +42,7 @@ STOP_S = 30.0
 STATUS_S = 3.0
 """Seconds in which a worker must answer the monitor."""
 ENDED_FROM_OUTSIDE = frozenset(
-    status for number in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL) for status in (-number, 128 + number)
+    status for number in (signal.SIGINT, signal.SIGTERM, SIGKILL) for status in (-number, 128 + number)
 )
 """Exit statuses that say nothing about a worker's code, unlike those of an error or a segmentation fault."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from agentbus._concurrency._platform import require_unix
 from agentbus.demos.selfhealing._cli_options import add_options, check
 
 from ._demo import accept
@@ -19,6 +20,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
+    require_unix("agentbus demo heal", "Run `agentbus demo`")
     accept(arguments, check)
     from agentbus.demos.selfhealing.__main__ import run
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from agentbus._concurrency._platform import require_unix
 from agentbus.demos.learn._cli_options import add_options, check
 
 from ._demo import accept
@@ -21,6 +22,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
+    require_unix("agentbus demo learn", "Run `agentbus demo`")
     accept(arguments, check)
     from agentbus.demos.learn.__main__ import run
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from agentbus._concurrency._platform import require_unix
 from agentbus.demos.team._cli_options import add_options, check
 
 from .._error_output import UsageError
@@ -23,6 +24,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
+    require_unix("agentbus demo team", "Run `agentbus demo`")
     try:
         check(arguments)
     except ValueError as error:

@@ -69,7 +69,7 @@ def execute(arguments: Namespace) -> int:
 def _only_restore(path: Path) -> Generator[None]:
     """Lock a realm's folder or a backup file, because a second restore would delete the streams of the first."""
     with ExitStack() as stack:
-        with suppress(OSError, ImportError):  # Not every system has such locks. A wrong folder is reported later.
+        with suppress(OSError):  # Windows cannot lock a folder. A wrong folder is reported later.
             stack.callback(os.close, descriptor := os.open(path, os.O_RDONLY))
             if not lock(descriptor):
                 raise ConfigurationError(f"another restore is using {path}. Wait for it to finish, or stop it.")

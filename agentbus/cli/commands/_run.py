@@ -25,7 +25,7 @@ enrolls the node for its agents, and stores the node's identity under $AGENTBUS_
 The exit status is 0 after SIGTERM or Ctrl-C, and 1 if the last remaining agent fails and is not restarted. With --json,
 the command prints one object with the keys node, realm and agents when all agents have started.
 
---workers, --heal and --reload need Linux or macOS. 'agentbus ps', 'agentbus members' and the dashboard show each worker
+More than one worker needs Linux or macOS. 'agentbus ps', 'agentbus members' and the dashboard show each worker
 as a node. All workers drain at the same time, and the command exits when the last worker has stopped. A worker is also
 restarted if supervision has given up on its agents, but a worker that hangs is restarted only with --heal. A running
 @every method gets the --drain time too. Only the value True of an agent's 'singleton' has an effect.
@@ -43,7 +43,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-import os
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -51,6 +50,7 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._platform import require_unix
 from agentbus._support._subjects import check_name
 from agentbus._support._validation import signature_of
 from agentbus._text._strings import plural
@@ -155,8 +155,8 @@ def _workers(text: str) -> int:
 def execute(arguments: Namespace) -> int:
     form = FORMATS[arguments.log_format]
     configure_logs(arguments.log_level, json=True if form is None and arguments.json else form)
-    if (arguments.workers or arguments.reload) and os.name != "posix":
-        raise UsageError("--workers and --reload need Linux or macOS. Start the command several times instead")
+    if (arguments.workers or 1) > 1:
+        require_unix("--workers above 1", "Start the command several times", UsageError)
     _settle_healing(arguments)
     with joining(arguments):
         return _run(arguments)
@@ -194,8 +194,6 @@ def _settle_healing(arguments: Namespace) -> None:
         if arguments.hang_timeout:
             raise UsageError("--hang-timeout has no effect without --heal. Add --heal, or remove --hang-timeout")
         return
-    if os.name != "posix":
-        raise UsageError("--heal needs Linux or macOS. Host the agents with Node(healing=True) instead")
     if arguments.heal_with is not None and not all(arguments.heal_with.partition(":")):
         raise UsageError(
             f"--heal-with {arguments.heal_with!r} must have the form MODULE:SETTINGS. Write `HEALING = Healing(...)` "

@@ -40,6 +40,7 @@ from time import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from agentbus._concurrency._platform import require_unix
 from agentbus._concurrency._tasks import race
 from agentbus._text._terminal_escaping import shell_word
 from agentbus.errors import ServerFailed
@@ -147,7 +148,7 @@ def _interval(text: str) -> str:
 
 def execute(arguments: Namespace) -> int:
     """Run the server, or print its configuration."""
-
+    require_unix("agentbus server", "Use the embedded server, start nats-server yourself")
     if arguments.file is not None:
         return _serve_machine(arguments)
     if arguments.no_enroller or arguments.valid:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import agentbus.content.store._tree_table as trees
 
+from ..._concurrency._platform import require_unix
 from ...errors import Closed, ContentFailed, ContentStoreFull
 from .._cid import Buffer, Cid
 from . import _disk_space, _machine_info, _provenance_table
@@ -66,6 +67,7 @@ class BlockStore:
     """
 
     def __init__(self, folder: Path, *, limit: int, clock: Callable[[], float] = time.time) -> None:
+        require_unix("the content store", error=ContentFailed)
         self.folder = folder
         self.limit = limit
         self._clock = clock

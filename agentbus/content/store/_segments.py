@@ -18,7 +18,7 @@ from pathlib import Path
 from threading import Lock
 from typing import NamedTuple
 
-from ..._support._file_operations import is_file_at, lock, unlock
+from ..._support._file_operations import is_file_at, lock, sync_file, unlock
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Buffer
 from ._machine_info import free_space, give_to_owner
@@ -314,17 +314,8 @@ def sync_folder(folder: Path) -> None:
 
 
 def sync(descriptor: int) -> None:
-    """Waits until a file or folder is on the disk, and on macOS out of the disk's cache, too."""
-    import fcntl  # Windows does not have this module.
-
-    if full := getattr(fcntl, "F_FULLFSYNC", None):
-        try:
-            fcntl.fcntl(descriptor, full)
-            return
-        except OSError as error:
-            if error.errno not in (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY):
-                raise
-    getattr(os, "fdatasync", os.fsync)(descriptor)
+    """Waits until the data of a file or folder is on the disk."""
+    sync_file(descriptor, times=False)
 
 
 @contextmanager

@@ -1,8 +1,4 @@
-"""Run one agent in a child process: ``python -m agentbus.demos.shuttle._agent_process ROLE NAME ...``.
-
-Standard input is a pipe that the parent never writes to. The pipe closes when the parent exits for any reason, and this
-process then exits too.
-"""
+"""Run one agent in a child process: ``python -m agentbus.demos.shuttle._agent_process ROLE NAME ...``."""
 
 from __future__ import annotations
 
@@ -10,8 +6,6 @@ import argparse
 import asyncio
 import json
 import os
-import signal
-import sys
 
 from agentbus import Agent, Node, StreamLimits
 from agentbus.observability._log_setup import configure
@@ -40,16 +34,8 @@ def node_of(arguments: argparse.Namespace, agents: dict[str, Agent]) -> Node:
 
 
 async def host(node: Node) -> None:
-    """Runs the node until SIGTERM, or until the parent is gone."""
+    """Runs the node until SIGTERM."""
     async with node:
-        loop = asyncio.get_running_loop()
-        stdin = sys.stdin.fileno()
-
-        def parent_is_gone() -> None:
-            loop.remove_reader(stdin)
-            os.kill(os.getpid(), signal.SIGTERM)
-
-        loop.add_reader(stdin, parent_is_gone)
         await node.run()
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import termios
-import tty
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -74,6 +72,9 @@ class TerminalApprover:
     @contextmanager
     def at_terminal(self) -> Generator[None]:
         """Read single key presses from the terminal, if there is one, until the context ends."""
+        import termios
+        import tty
+
         file, loop = 0, asyncio.get_running_loop()
         self.there = os.isatty(file) and os.tcgetpgrp(file) == os.getpgrp()
         if not self.there:

@@ -17,7 +17,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ..._support._file_operations import replace_file
+from ..._support._file_operations import permissions, replace_file
 from ..._web import error_response
 from ...errors import ConfigurationError
 
@@ -34,7 +34,7 @@ def load_token(path: Path) -> str:
         if not path.exists():
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             replace_file(path, f"{secrets.token_urlsafe(32)}\n".encode())
-        token, mode = path.read_bytes().decode(errors="replace").strip(), path.stat().st_mode
+        token, mode = path.read_bytes().decode(errors="replace").strip(), permissions(path)
     except OSError as error:
         raise ConfigurationError(
             f"cannot keep the dashboard's token in {path} ({error.strerror}). Set AGENTBUS_HOME to a folder of yours"

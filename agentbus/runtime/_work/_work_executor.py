@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import os
 import sys
 import threading
 from collections import deque
@@ -26,6 +25,7 @@ from queue import SimpleQueue
 from types import TracebackType
 from typing import Any, TypeAlias
 
+from ..._concurrency._platform import after_fork, require_unix
 from ...agents._agent_and_node_views import Handled
 from ...errors import Busy, DefinitionError
 from ._work_subprocess_handle import WorkerProcess, packed
@@ -36,7 +36,7 @@ MAX_IDLE_THREADS = 16
 
 _Jobs: TypeAlias = SimpleQueue[tuple[str, Callable[[], None]]]
 _idle: deque[_Jobs] = deque()
-os.register_at_fork(after_in_child=_idle.clear)  # a forked child has no such threads
+after_fork(_idle.clear)  # a forked child has no such threads
 
 
 def in_thread(name: str, job: Callable[[], None]) -> None:
@@ -105,7 +105,7 @@ class SwitchInterval:
 
 SHORT_SWITCH_INTERVAL = SwitchInterval()
 """The one instance for this process."""
-os.register_at_fork(after_in_child=SHORT_SWITCH_INTERVAL.after_fork)
+after_fork(SHORT_SWITCH_INTERVAL.after_fork)
 
 
 ANSWER_S = 0.05
@@ -205,6 +205,8 @@ class Executor:
     ) -> Any:
         """Runs a function, and returns its result or raises its exception. See `Context.work` for the arguments."""
         name = _checked(function, takes_s)
+        if process and not getattr(self._loop, "computes_inline", False):
+            require_unix("ctx.work(process=True)", "Leave out process=True to run the function in a thread")
         most = _checked_limit(limit, self._agent)
         wait_s = None if deadline_s is None else deadline_s - min(ANSWER_S, max(0.0, deadline_s) / 10)
         try:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from ..._support._file_operations import create_private_folder
 from ...errors import ConfigurationError
 from ...messaging._sites._site_server_config import join_address
 from .._credentials import RealmFile, write_secret
@@ -85,7 +86,7 @@ def create(
             f"port {port} is too high, because the servers also use port {port + 2000}. Use a lower port."
         )
     for name in ("", "offline", "servers", "servers/tls", "enroller", "enroller/roles"):
-        (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_private_folder(folder / name)
         (folder / name).chmod(0o700)
     ca = _keys(folder, layout.realm, hosts, now_s)
     operator, account, system = (

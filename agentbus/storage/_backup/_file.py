@@ -15,7 +15,6 @@ import glob
 import hashlib
 import json
 import os
-import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -23,7 +22,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
 
-from ..._support._file_operations import lock, sync_path
+from ..._support._file_operations import lock, open_file, sync_file, sync_path
 from ...errors import ConfigurationError
 
 MAGIC = b"agentbus backup 1\n"
@@ -117,12 +116,13 @@ def atomic_file(path: Path) -> Generator[BinaryIO]:
     path, temporary = path.resolve(), ""
     try:
         _remove_abandoned(path)
-        descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".partial", dir=path.parent)
+        temporary = str(path.with_name(f".{path.name}.{os.urandom(6).hex()}.partial"))
+        descriptor = open_file(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)
         with open(descriptor, "wb") as file:
             lock(descriptor)
             yield file
             file.flush()
-            os.fsync(descriptor)
+            sync_file(descriptor)
             os.replace(temporary, path)
         sync_path(path.parent)
     except OSError as error:
@@ -135,7 +135,7 @@ def atomic_file(path: Path) -> Generator[BinaryIO]:
 def _remove_abandoned(path: Path) -> None:
     """Delete the temporary files of killed backups to this path. A running backup holds a lock on its file."""
     for partial in path.parent.glob(f".{glob.escape(path.name)}.*.partial"):
-        with suppress(OSError), partial.open("rb") as file:
+        with suppress(OSError), open(partial, "rb", opener=open_file) as file:
             if lock(file.fileno()):
                 partial.unlink()
 

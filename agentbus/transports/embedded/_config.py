@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Annotated
 from urllib.parse import unquote, urlsplit
 
+from agentbus._support._file_operations import absolute_path_in_url
 from agentbus._support._state_folders import state_home
 from agentbus._support._validation import AtLeast, AtMost, check_settings
 from agentbus.errors import ConfigurationError, UnknownScheme
@@ -124,6 +125,8 @@ def embedded_folder(url: str, *, home: Path | None = None) -> Path:
     """
     if not url.startswith("embedded:"):
         raise UnknownScheme(f"{url!r} does not have the scheme of the embedded server, embedded://")
+    if on_drive := absolute_path_in_url(unquote(url.removeprefix("embedded://"))):
+        return Path(on_drive)
     parts = urlsplit(url)
     path = unquote(parts.path)
     if parts.query or parts.fragment or (parts.netloc and path not in ("", "/")):

@@ -7,12 +7,19 @@ because the lock would otherwise be held until the child exits too.
 from __future__ import annotations
 
 import os
-import stat
 from pathlib import Path
 from weakref import WeakSet
 
-from agentbus._support._file_operations import is_file_at, open_locked, unlock
-from agentbus._text._terminal_escaping import shell_word
+from agentbus._concurrency._platform import after_fork
+from agentbus._support._file_operations import (
+    create_private_folder,
+    is_file_at,
+    is_own,
+    open_locked,
+    permissions,
+    restrict_command,
+    unlock,
+)
 from agentbus.errors import ServerFailed
 
 _HELD: WeakSet[ServerLock] = WeakSet()
@@ -61,7 +68,7 @@ def try_lock(path: Path, *, shared: bool) -> ServerLock | None:
         ServerFailed: The file cannot be opened, or its file system does not support locks.
     """
     try:
-        fd = open_locked(path, shared=shared)
+        fd = open_locked(path, shared=shared, for_child=not shared)
     except OSError as error:
         action, remedy = ("open", "a folder of yours") if error.filename else ("lock", "a local disk")
         raise ServerFailed(f"can't {action} {path} ({error.strerror}): set AGENTBUS_HOME to {remedy}") from error
@@ -69,24 +76,24 @@ def try_lock(path: Path, *, shared: bool) -> ServerLock | None:
 
 
 def make_private(folder: Path) -> Path:
-    """Create a folder with mode 0700, or check that an existing folder is private. Return its real path.
+    """Create a folder for this user alone, or check that an existing folder is private. Return its real path.
 
     Raises:
         ServerFailed: The folder cannot be created, belongs to another user, or is accessible to other users.
     """
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        create_private_folder(folder)
         real = folder.resolve(strict=True)
-        status = real.stat()
+        own, mode = is_own(real), permissions(real) & 0o077
     except OSError as error:
         raise ServerFailed(
             f"can't create {folder} ({error.strerror}): set AGENTBUS_HOME to a folder of yours"
         ) from error
-    if status.st_uid != os.geteuid():
-        raise ServerFailed(f"{real} belongs to another user (uid {status.st_uid}): choose another folder")
-    if mode := stat.S_IMODE(status.st_mode) & 0o077:
+    if not own:
+        raise ServerFailed(f"{real} belongs to another user: choose another folder")
+    if mode:
         raise ServerFailed(
-            f"{real} is accessible to other users (mode bits {mode:03o}). Run `chmod 700 {shell_word(real)}`"
+            f"{real} is accessible to other users (mode bits {mode:03o}). Run `{restrict_command(real)}`"
         )
     if not str(real).isprintable():
         raise ServerFailed(f"{str(real)!r} contains unprintable characters. Choose another folder.")
@@ -98,5 +105,4 @@ def _forget_all() -> None:
         lock.forget()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_forget_all)
+after_fork(_forget_all)

@@ -11,13 +11,13 @@ import asyncio
 import contextlib
 import json
 import secrets
-import subprocess
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._platform import require_unix
 from agentbus._concurrency._process import ChildProcess
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._config import ServerOptions, is_public, render, server_folder
@@ -114,6 +114,7 @@ async def serve(
         ServerFailed: The port or the folder is in use, or the server did not start. The message names the remedy.
         ConfigurationError: An argument is invalid.
     """
+    require_unix("a server in the foreground", "Use embedded://, start nats-server yourself")
     if not 0 <= port < 1 << 16 or not host:
         raise ConfigurationError(
             f"can't listen on port {port} of {host!r}. The port must be 0 to 65535, and the host must not be empty."
@@ -137,7 +138,7 @@ async def serve(
             "user": login.user,
             "password": login.password,
         }
-        guardian = ChildProcess(spawn(where, lock, plan, stdout=subprocess.DEVNULL), stop_s=_STOP_S)
+        guardian = ChildProcess(spawn(where, lock, plan), stop_s=_STOP_S)
     finally:
         lock.forget()
     assert guardian.stdin is not None

@@ -21,6 +21,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._daemon import start_daemon, wait_until_detached
+from agentbus._support._file_operations import open_file
 from agentbus.errors import ServerFailed
 from agentbus.transports.embedded import _server_guardian as guardian
 from agentbus.transports.embedded._file_lock import ServerLock
@@ -104,7 +106,18 @@ def _checked(path: Path, remedy: str) -> Path:
 _LINE_LIMIT = 1 << 16
 _DETACH_S = 10.0
 _LOG_BYTES = 1 << 20
-_PASSED_ON = ("PATH", "HOME", "TMPDIR", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONHOME")
+_PASSED_ON = (
+    "PATH",
+    "HOME",
+    "TMPDIR",
+    "LANG",
+    "LC_ALL",
+    "LD_LIBRARY_PATH",
+    "DYLD_LIBRARY_PATH",
+    "PYTHONHOME",
+    "SYSTEMROOT",
+    "TEMP",
+)
 _PASSED_ON_TO_GO = ("GOMAXPROCS", "GOMEMLIMIT", "GOGC")
 """A guardian outlives the process that starts it, so it gets only the variables that it needs, and no secrets."""
 
@@ -141,7 +154,7 @@ def read_address(folder: Path) -> ServerAddress | None:
     try:
         written: dict[str, Any] = json.loads((folder / ADDRESS).read_text("utf-8"))
         return ServerAddress(**written)
-    except (FileNotFoundError, ValueError, TypeError):
+    except (FileNotFoundError, PermissionError, ValueError, TypeError):  # Windows refuses a file that is being deleted.
         return None
 
 
@@ -185,21 +198,17 @@ def start_guardian(folder: Path, lock: ServerLock, config: str) -> None:
             "user": "",
             "password": "",
         }
-        with spawn(folder, lock, plan, stdout=subprocess.DEVNULL) as child:
+        with spawn(folder, lock, plan) as child:
             assert child.stdin is not None
             child.stdin.close()
-            try:
-                code = child.wait(_DETACH_S)
-            except subprocess.TimeoutExpired:
-                child.kill()
-                code = None
+            code = wait_until_detached(child, _DETACH_S)
         if code != 0:
             raise ServerFailed(f"the embedded server's guardian did not start ({code}): see {folder / GUARDIAN_LOG}")
     finally:
         lock.forget()
 
 
-def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int) -> subprocess.Popen[bytes]:
+def spawn(folder: Path, lock: ServerLock, plan: Plan) -> subprocess.Popen[bytes]:
     """Start a guardian process, and send it its plan. The lock is the only descriptor that it inherits.
 
     Raises:
@@ -211,24 +220,16 @@ def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int) -> subproc
     with contextlib.suppress(FileNotFoundError):
         if log.stat().st_size > _LOG_BYTES:
             log.unlink()
-    output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    output = open_file(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     try:
-        child = subprocess.Popen(
-            [sys.executable, "-I", "-S", script, str(folder), str(lock.fd)],
-            stdin=subprocess.PIPE,
-            stdout=stdout,
-            stderr=output,
-            pass_fds=(lock.fd,),
-            start_new_session=True,
-            env=environment,
-            cwd=folder,
-        )
+        command = [sys.executable, "-I", "-S", script, str(folder)]
+        child = start_daemon(command, lock.fd, stdin=subprocess.PIPE, stderr=output, env=environment, cwd=folder)
     except (OSError, ValueError) as error:
         raise ServerFailed(f"can't start {sys.executable!r} as the embedded server's guardian: {error}") from error
     finally:
         os.close(output)
     assert child.stdin is not None
-    with contextlib.suppress(BrokenPipeError):  # it exited at once, which its exit code reports
+    with contextlib.suppress(OSError):  # it exited at once, which its exit code reports
         child.stdin.write(json.dumps(plan).encode() + b"\n")
         child.stdin.flush()
     return child

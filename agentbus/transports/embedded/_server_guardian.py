@@ -1,16 +1,15 @@
 """The guardian: a small supervisor process that owns one nats-server, and outlives the process that started it.
 
 It runs as a script (``python -I -S _server_guardian.py FOLDER LOCK_FD``), and starts in about 20 ms. It must therefore
-not import the agentbus package, and imports little of the standard library. It reads its plan as one JSON line from
+import little of the agentbus package and of the standard library. It reads its plan as one JSON line from
 standard input, so that no secret appears in its arguments or environment.
 
 Invariants:
 
 * **There is one guardian for each folder.** The starting process takes ``guardian.lock``, and the guardian inherits it.
   The kernel thus guarantees that there is no guardian if the lock is free.
-* **There is one server for each store.** The nats-server inherits ``server.lock``, which contains its process id. Linux
-  kills the server together with its guardian. On other systems, the next guardian finds the lock held and kills the
-  server.
+* **There is one server for each store.** The nats-server inherits ``server.lock``, which contains its process id. The
+  server is killed together with its guardian. If that fails, the next guardian finds the lock held and kills it.
 * **No server runs without users.** Users of a shared server hold a shared lock on ``users.lock``. When the guardian can
   take that lock exclusively, it keeps the lock, stops the server and exits. A new user waits for the lock until the old
   server is gone. In the foreground, the only user is the process at the other end of standard input.
@@ -26,24 +25,29 @@ import errno
 import json
 import os
 import select
-import signal
 import socket
 import sys
 import time
 
-TYPE_CHECKING = False  # importing `typing` would double the start-up time
-if TYPE_CHECKING or __package__:
-    from ..._concurrency._backoff import backoff_s
-    from ..._concurrency._parent_death import parent_death_hook
-    from ..._support._file_operations import is_file_at, open_locked, replace_file, unlock
-    from ..._support._file_operations import lock as lock_file
-else:  # The script loads these self-contained modules directly from the package's folder.
-    sys.path.append(os.path.normpath(os.path.join(__file__, "..", "..", "..")))
-    from _concurrency._backoff import backoff_s
-    from _concurrency._parent_death import parent_death_hook
-    from _support._file_operations import is_file_at, open_locked, replace_file, unlock
-    from _support._file_operations import lock as lock_file
+if not __package__:  # The script needs the package's folder, but neither its `__init__` nor its dependencies.
+    sys.modules["agentbus"] = type(sys)("agentbus")
+    sys.modules["agentbus"].__path__ = [os.path.normpath(os.path.join(__file__, "..", "..", ".."))]
 
+from agentbus._concurrency._backoff import backoff_s
+from agentbus._concurrency._daemon import DaemonChild, detach, handle_signals, inherited_lock, kill_lock_holder
+from agentbus._concurrency._parent_death import parent_death_hook
+from agentbus._support._file_operations import (
+    WINDOWS,
+    is_file_at,
+    open_file,
+    open_locked,
+    replace_file,
+    unlock,
+    when_closed,
+)
+from agentbus._support._file_operations import lock as lock_file
+
+TYPE_CHECKING = False  # importing `typing` would double the start-up time
 if TYPE_CHECKING:
     from typing import TypedDict
 
@@ -108,7 +112,7 @@ def file_tail(path: str | os.PathLike[str]) -> str:
 
 def try_lock(path: str) -> int | None:
     """Return a descriptor that holds an exclusive lock on the file, or None if another process holds the lock."""
-    return open_locked(path)
+    return open_locked(path, for_child=True)
 
 
 def free_port(host: str, preferred: int) -> int:
@@ -125,7 +129,8 @@ def listen_once(host: str, port: int) -> int:
     """Listen briefly, and return the port. Raises the `OSError` that a server would get."""
     family, _, _, _, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     with socket.socket(family, socket.SOCK_STREAM) as listener:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if not WINDOWS:  # There, this option would allow a port that is in use.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind(where)
         listener.listen(1)
         return int(listener.getsockname()[1])
@@ -146,44 +151,33 @@ class Guardian:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
         self._port = plan["port"] or last_port()
-        self._pid = 0
+        self._server: DaemonChild | None = None
         self._name = self._user = self._password = ""
         self._ready = False
         self._started_at = self._start_after = 0.0
         self._orphan_since = self._alone_since = 0.0
         self._failures = 0
-        self._users = os.open(USERS_LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._users = open_file(USERS_LOCK, os.O_RDWR | os.O_CREAT)
         self._stopping = False
-        self._wake_read, self._wake_write = os.pipe()
 
     def run(self) -> None:
         """Run until the server has no users, or cannot be started."""
-        self._listen_to_signals()
+        signals = handle_signals(self._request_stop)
         try:
             while not self._stopping and not self._abandoned():
                 self._step(time.monotonic())
-                self._wait(POLL_S if self._ready else START_POLL_S)
+                self._wait(signals, POLL_S if self._ready else START_POLL_S)
         finally:
             self._stop()
 
-    def _listen_to_signals(self) -> None:
-        def on_signal(number: int, _frame: object) -> None:
-            self._stopping = self._stopping or number != signal.SIGCHLD  # SIGCHLD only wakes the loop
+    def _request_stop(self) -> None:
+        self._stopping = True
 
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.set_blocking(self._wake_read, False)
-        os.set_blocking(self._wake_write, False)
-        signal.set_wakeup_fd(self._wake_write, warn_on_full_buffer=False)
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, on_signal)
-
-    def _wait(self, seconds: float) -> None:
-        watched = [self._wake_read, *([0] if self._plan["foreground"] else [])]
+    def _wait(self, signals: socket.socket, seconds: float) -> None:
+        watched = [signals.fileno(), *([0] if self._plan["foreground"] else [])]
         readable, _, _ = select.select(watched, [], [], seconds)
-        if self._wake_read in readable:
-            with contextlib.suppress(BlockingIOError):
-                os.read(self._wake_read, 4096)
+        if signals.fileno() in readable:
+            signals.recv(4096)
         if 0 in readable and not os.read(0, 4096):
             self._stopping = True
 
@@ -204,14 +198,14 @@ class Guardian:
         return False
 
     def _step(self, now: float) -> None:
-        if not self._pid:
+        if self._server is None:
             if now >= self._start_after:
                 self._start(now)
-        elif os.waitpid(self._pid, os.WNOHANG)[0]:
+        elif self._server.reap():
             self._ended(now)
         elif not self._ready:
             if self._answers():
-                self._publish()
+                self._publish(self._server.pid)
             elif now - self._started_at > START_S:
                 raise GuardianError(f"nats-server did not listen within {START_S:.0f} s")
         elif now - self._started_at > SETTLED_S:
@@ -235,7 +229,7 @@ class Guardian:
         run = {"host": plan["host"], "port": self._port, "server_name": self._name, "authorization": login}
         write_private(RUN_CONFIG, json.dumps(run, ensure_ascii=False))
         self._started_at = now
-        self._pid = launch(plan["binary"], lock)
+        self._server = _start_server(plan["binary"], lock)
         os.close(lock)
 
     def _reap_orphan(self, now: float) -> None:
@@ -245,8 +239,7 @@ class Guardian:
             raise GuardianError(
                 f"an earlier nats-server still holds {os.path.abspath(SERVER_LOCK)} and can't be stopped"
             )
-        with contextlib.suppress(OSError, ValueError), open(SERVER_LOCK, encoding="ascii") as file:
-            os.killpg(int(file.read()), signal.SIGKILL)
+        kill_lock_holder(SERVER_LOCK)
 
     def _check_port(self, host: str, port: int) -> None:
         try:
@@ -258,7 +251,7 @@ class Guardian:
 
     def _ended(self, now: float) -> None:
         was_ready, age = self._ready, now - self._started_at
-        self._pid = 0
+        self._server = None
         self._withdraw()
         if self._plan["foreground"]:
             raise GuardianError(
@@ -286,31 +279,29 @@ class Guardian:
             return False
         return greeting.startswith(b"INFO ") and f'"{self._name}"'.encode() in greeting
 
-    def _publish(self) -> None:
+    def _publish(self, pid: int) -> None:
         address: dict[str, str | int] = {"host": reachable(self._plan["host"]), "port": self._port}
         address |= {"user": self._user, "password": self._password, "server_name": self._name}
-        address |= {"server_pid": self._pid, "guardian_pid": os.getpid(), "machine": socket.gethostname()}
+        address |= {"server_pid": pid, "guardian_pid": os.getpid(), "machine": socket.gethostname()}
         write_private(ADDRESS, json.dumps(address))
         self._ready = True
 
     def _withdraw(self) -> None:
         self._ready = False
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(ADDRESS)
+            when_closed(os.unlink, ADDRESS)
 
     def _stop(self) -> None:
         self._withdraw()
-        if not self._pid:
+        if self._server is None:
             return
-        os.killpg(self._pid, signal.SIGTERM)
+        self._server.stop()
         give_up = time.monotonic() + STOP_S
-        while not os.waitpid(self._pid, os.WNOHANG)[0]:
+        while not self._server.reap():
             if time.monotonic() > give_up:
-                os.killpg(self._pid, signal.SIGKILL)
-                os.waitpid(self._pid, 0)
-                break
+                self._server.stop(kill=True)
             time.sleep(0.01)
-        self._pid = 0
+        self._server = None
 
 
 def last_port() -> int:
@@ -318,46 +309,25 @@ def last_port() -> int:
 
     This also removes the stale address file and rotates the log.
     """
-    with contextlib.suppress(FileNotFoundError):
+    with contextlib.suppress(FileNotFoundError, PermissionError):  # Windows refuses while the log is being read.
         os.replace(LOG, OLD_LOG)
     try:
         with open(ADDRESS, encoding="utf-8") as file:
             port = int(json.load(file)["port"])
-        os.unlink(ADDRESS)
+        when_closed(os.unlink, ADDRESS)
     except (OSError, ValueError, KeyError):
         return 0
     return port
 
 
 def launch(binary: str, lock: int) -> int:
-    """Start nats-server in its own process group, with a lock that it holds until it exits. Return its process id.
+    """Start nats-server with a lock that it holds until it exits, and return its process id."""
+    return _start_server(binary, lock).pid
 
-    A plain fork is safe, because this process has one thread. The process group covers binaries that are wrapper
-    scripts.
-    """
-    guardian = os.getpid()
-    output = os.open(OUTPUT, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    pid = os.fork()
-    if pid:
-        os.close(output)
-        with contextlib.suppress(OSError):  # parent and child both set the group, and the later call may fail
-            os.setpgid(pid, pid)
-        return pid
-    try:
-        os.setpgid(0, 0)
-        os.dup2(output, 1)
-        os.dup2(output, 2)
-        null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-        os.dup2(null, 0)
-        os.ftruncate(lock, 0)
-        os.pwrite(lock, str(os.getpid()).encode(), 0)
-        os.set_inheritable(lock, True)
-        die_with_parent(guardian)
-        os.execv(binary, [binary, "-c", os.path.abspath(CONFIG)])
-    except OSError as error:
-        os.write(2, f"can't run {binary}: {error.strerror}\n".encode())
-    finally:
-        os._exit(127)
+
+def _start_server(binary: str, lock: int) -> DaemonChild:
+    with open(OUTPUT, "wb", opener=open_file) as output:
+        return DaemonChild([binary, "-c", os.path.abspath(CONFIG)], output.fileno(), lock)
 
 
 def die_with_parent(parent: int) -> None:
@@ -373,11 +343,7 @@ def main(folder: str, lock: int) -> None:
     plan: Plan = json.loads(sys.stdin.buffer.readline())
     guardian = Guardian(plan)
     if not plan["foreground"]:
-        if os.fork():  # any stale address file has been removed by now
-            os._exit(0)
-        null = os.open(os.devnull, os.O_RDONLY)
-        os.dup2(null, 0)
-        os.close(null)
+        detach()  # any stale address file has been removed by now
     try:
         guardian.run()
     except GuardianError as reason:
@@ -389,4 +355,4 @@ def main(folder: str, lock: int) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]))
+    main(sys.argv[1], inherited_lock(int(sys.argv[2])))

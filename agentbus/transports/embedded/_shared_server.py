@@ -6,7 +6,7 @@ however those processes ended. If the guardian dies too, the next call to `Embed
 guardian with the same data and, if it is still free, the same port.
 
 The server listens only on 127.0.0.1 and requires a password. The password changes with each run, and is stored only in
-files of mode 0600 in a folder of mode 0700. This works only on Unix. On Windows, run a nats-server and pass its URL.
+files and a folder to which other users have no access.
 
 `EmbeddedTransport` resolves the server's address before every connection attempt. This restarts a server that has died,
 and finds a server whose port has changed.

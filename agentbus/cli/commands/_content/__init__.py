@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
+from agentbus._concurrency._platform import require_unix
 from agentbus.errors import AgentBusError, ContentFailed
 
 from ..._common_options import Subcommand, add_link, add_subcommands, count, port, seconds
@@ -34,6 +35,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Run the subcommand, and convert file errors to `ContentFailed`."""
+    require_unix("agentbus content")
     try:
         return ACTS[arguments.act].execute(arguments)
     except (BrokenPipeError, AgentBusError):  # Some agentbus errors are also an OSError.

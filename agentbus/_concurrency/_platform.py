@@ -1,0 +1,99 @@
+"""Signals, sockets and limits that differ between Linux, macOS and Windows, and the error for a missing feature."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from .._support._file_operations import WINDOWS
+from ..errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+SIGKILL: int = getattr(signal, "SIGKILL", 9)
+STOP_SIGNALS = tuple(signal.Signals[name] for name in ("SIGTERM", "SIGINT", "SIGBREAK") if hasattr(signal, name))
+"""The signals that stop a node. Windows sends SIGBREAK for Ctrl-Break."""
+PASSES_SOCKETS = hasattr(socket, "send_fds")
+"""Whether `send_with_sockets` can pass sockets to another process."""
+_MACOS_OPEN_FILES = 10_240
+
+
+def require_unix(feature: str, instead: str = "", error: Callable[[str], Exception] = ConfigurationError) -> None:
+    """On Windows, raise an error that names the feature. `instead` is a remedy other than WSL."""
+    if WINDOWS:
+        remedy = f"{instead}, or use" if instead else "Use"
+        raise error(f"{feature} is not available on Windows. {remedy} WSL (the Windows Subsystem for Linux).")
+
+
+def after_fork(in_child: Callable[[], object]) -> None:
+    """Call a function in each forked child, on the systems that can fork."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=in_child)
+
+
+def accept_stop_requests() -> None:
+    """Make sure that `ChildProcess.terminate` in the parent reaches this process's handler for SIGTERM."""
+    if WINDOWS:
+        from . import _windows_processes
+
+        _windows_processes.accept_stop_requests()
+
+
+def add_signal_handler(loop: AbstractEventLoop, number: int, handler: Callable[[int], object]) -> None:
+    """Call a handler in the event loop with the number of a signal, until the loop closes."""
+    if WINDOWS:
+        signal.signal(number, lambda *_: loop.is_closed() or loop.call_soon_threadsafe(handler, number))
+    else:
+        loop.add_signal_handler(number, handler, number)
+
+
+def terminate_self() -> None:
+    """Send SIGTERM to this process, from any thread."""
+    if WINDOWS:  # There, `os.kill` would not run the handler.
+        signal.raise_signal(signal.SIGTERM)
+    else:
+        os.kill(os.getpid(), signal.SIGTERM)
+
+
+def exit_within(seconds: float) -> None:
+    """Send SIGTERM to this process, and kill it after this time. This blocks the calling thread."""
+    if not WINDOWS:  # The kernel ends the process at this alarm, even if no Python code can run any more.
+        signal.setitimer(signal.ITIMER_REAL, seconds)
+    terminate_self()
+    threading.Event().wait(seconds)
+    os.kill(os.getpid(), SIGKILL)  # The program may have its own handler for the alarm.
+
+
+def send_with_sockets(link: socket.socket, body: bytes, sockets: Sequence[socket.socket]) -> None:
+    """Send a short message over a socket pair. `sockets` must be empty unless `PASSES_SOCKETS` is true."""
+    if sockets:
+        socket.send_fds(link, [body], [each.fileno() for each in sockets])
+    else:
+        link.sendall(body)
+
+
+def receive_with_sockets(link: socket.socket, max_sockets: int) -> tuple[bytes, list[socket.socket]]:
+    """Wait for a message of `send_with_sockets`. Its body is empty if the other end has closed."""
+    if not PASSES_SOCKETS:
+        return link.recv(1 << 16), []
+    body, descriptors, _, _ = socket.recv_fds(link, 1 << 16, max_sockets)
+    for descriptor in descriptors:
+        os.set_inheritable(descriptor, False)
+    return body, [socket.socket(fileno=each) for each in descriptors]
+
+
+def raise_open_file_limit() -> None:
+    """Raise the limit of open files on macOS, whose default of 256 is too low for a server or for many workers."""
+    if sys.platform == "darwin":
+        import resource
+        from contextlib import suppress
+
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(_MACOS_OPEN_FILES, hard)), hard))
