@@ -106,7 +106,7 @@ class Node(Speaker):
     up to a minute for an enroller, and `add` extends the enrolment. In both cases, read `name`, `peers` and `transport`
     only after the start. The variables stay in the environment, so subprocesses inherit them.
 
-    The embedded server needs Unix, and macOS and Windows are not tested. It gets a new password at each start, and its
+    The embedded server gets a new password at each start, and its
     data stays in `AGENTBUS_HOME` until you delete it. If it hangs, the node reports this but does not restart it. A
     watchdog process stops the server when its last client has exited. On systems other than Linux, killing the watchdog
     leaves the server running until a program next starts the embedded server.
