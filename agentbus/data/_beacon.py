@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from copy import copy
 from functools import partial
 from math import inf
 from typing import ClassVar
@@ -22,12 +23,17 @@ from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ConfigurationError, Refused, error_text
 from ._ask import _owner_names  # pyright: ignore[reportPrivateUsage]
 from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome_length, known_chromosomes
-from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
+from ._beacon_queries import VariantQuestion
+from ._codec import AlleleAnswer, AskAllele, AskRange, DataOffer, DescribeData
 from ._genome_owner import needs_check
 from ._vcf import Allele
 
 PORT = 5050
 BEACON_ID = "org.example.beacon"
+
+
+class _RangesDisabled(Refused):
+    """An owner's offer does not include range queries."""
 
 
 class Beacon(Agent):
@@ -54,11 +60,21 @@ class Beacon(Agent):
     * `referenceBases` and `alternateBases`: one allele, written as in `REF` and `ALT`. `N` matches any one base, and
       `least` applies to each matching allele separately.
 
+    With `end`, the query is a range or bracket query, which an owner refuses unless it has enabled `ranges`:
+
+    * With one `start` and one `end`, it matches each allele that overlaps the range. The range excludes `end`.
+    * With `start=A,B` and `end=C,D`, it matches each allele with `A <= start < B` and `C <= end < D`.
+    * `referenceBases`, `alternateBases`, `variantType`, `variantMinLength` and `variantMaxLength` are optional, and
+      narrow the query. `GenomeOwner` defines the extent and the length of an allele.
+    * The types are `SNP` or `SNV`, `MNP` or `MNV`, `INS`, `DEL`, `INDEL`, `DUP`, `INV`, `BND`, and `CNV`, which
+      includes `DEL` and `DUP`. `EFO:0030067` and `SO:0001743` mean `DEL`. `EFO:0030070` and `SO:0001742` mean `DUP`.
+
     The first yes is returned without waiting for the other owners. A no needs only the owners that know the chromosome.
     The status is 400 if no owner has the assembly or knows the chromosome, if `start` is beyond the end of a human
-    chromosome, or if the request has a range or a filter. It is 404 for an unknown path. It is 503, and the cause is
+    chromosome, or if the request has `geneId` or a filter. It is 404 for an unknown path. It is 503, and the cause is
     logged, if no owner says yes and one has refused, cannot resolve the chromosome or has timed out. An owner that last
-    reported another assembly does not count.
+    reported another assembly does not count. If an owner has all bases of a multi-base substitution only as separate
+    variants, they may or may not occur together, so the query gets status 400 instead of a no.
 
     Args:
         to: The names of the owners.
@@ -113,19 +129,15 @@ class Beacon(Agent):
             self.url = server.url
             yield
 
-    async def _exists(self, ctx: Context, question: AskAllele) -> bool:
+    async def _exists(self, ctx: Context, question: VariantQuestion) -> bool:
         """Ask the owners. Raises `Refused` for an unknown assembly or chromosome, and `Busy` for a missing answer."""
         wanted = [assembly_key(question.assembly)] if question.assembly else assemblies_of(question.chromosome)
         try:
             question.chromosome = chromosome_key(question.chromosome, question.assembly or wanted[0])
         except ValueError as error:
             raise Refused(f"{error}. Correct referenceName or assemblyId") from None
-        length = max(chromosome_length(question.chromosome, each) or inf for each in wanted)
-        if question.start >= length:
-            raise Refused(
-                f"start={question.start} is beyond the end of chromosome {question.chromosome}, which has {length:,} "
-                "bases. Correct start or assemblyId"
-            )
+        _check_position(question, wanted)
+        without_ranges: list[str] = []
         answers: list[AlleleAnswer] = []
         failures: dict[str, str] = {}
         in_table = question.chromosome in known_chromosomes(wanted[0])
@@ -135,7 +147,9 @@ class Beacon(Agent):
                 answer = await self._ask(ctx, owner, question, wanted)
             except AgentBusError as error:
                 ctx.log.warning("an owner has not answered", owner=owner, error=error_text(error))
-                if owner not in self._assemblies or assembly_key(self._assemblies[owner]) in wanted:
+                if isinstance(error, _RangesDisabled):
+                    without_ranges.append(owner)
+                elif owner not in self._assemblies or assembly_key(self._assemblies[owner]) in wanted:
                     failures[owner] = type(error).__name__  # Clients do not get the text, which may describe the realm.
                 return False
             if answer.unknown_chromosome and in_table:  # The owner may have this chromosome under another name.
@@ -148,11 +162,26 @@ class Beacon(Agent):
             for answered in asyncio.as_completed(asked):
                 if await answered:
                     return True
+        if without_ranges:
+            raise Busy(
+                f"the answer is unknown, because these owners refuse range queries: {', '.join(sorted(without_ranges))}"
+                ". Ask for one allele without end, or ask the owners to enable ranges"
+            )
         if failures:
             missing = ", ".join(f"{owner} ({kind})" for owner, kind in sorted(failures.items()))
             raise Busy(f"the answer is unknown, because these owners have not answered: {missing}. Try again later")
+        self._check_denial(question, answers)
+        return False
+
+    def _check_denial(self, question: VariantQuestion, answers: Sequence[AlleleAnswer]) -> None:
+        """Raise `Refused` unless the answers of all owners, none of which is yes, amount to a no."""
+        if any(answer.separate_bases for answer in answers):
+            raise Refused(
+                "each changed base of this multi-base variant is known, but not whether they occur together. Ask for "
+                "each base separately"
+            )
         if any(answer.HasField("exists") for answer in answers):
-            return False
+            return
         if any(answer.unknown_chromosome for answer in answers):
             raise Refused(
                 f"referenceName={shown(question.chromosome)} is not a known chromosome. Give a name such as 2 or chr2, "
@@ -161,21 +190,37 @@ class Beacon(Agent):
         found = " and ".join(sorted(set(self._assemblies.values())))
         raise Refused(f"this beacon has genomes of the assembly {found}. Ask with its assemblyId and its positions")
 
-    async def _ask(self, ctx: Context, owner: str, question: AskAllele, wanted: Sequence[str]) -> AlleleAnswer:
+    async def _ask(self, ctx: Context, owner: str, question: VariantQuestion, wanted: Sequence[str]) -> AlleleAnswer:
         """Send the question only if the owner has a wanted assembly. The owner may have changed its assembly."""
-        if assembly_key(self._assemblies.get(owner, "")) not in wanted:
+        is_range = isinstance(question, AskRange)
+        if is_range or assembly_key(self._assemblies.get(owner, "")) not in wanted:
             offer = await ctx.request(DescribeData(), DataOffer, to=owner, timeout_s=self._timeout_s)
             if offer.kind != "cohort":
                 raise Refused(f"{owner} has a {offer.kind}, not a cohort. agentbus data ls shows the owners")
             self._assemblies[owner] = offer.assembly
+            if is_range and not offer.ranges and assembly_key(offer.assembly) in wanted:
+                raise _RangesDisabled(f"{owner} refuses range queries. It can enable them with --ranges (ranges=True)")
         assembly = self._assemblies[owner]
         if assembly_key(assembly) not in wanted:
             return AlleleAnswer(other_assembly=assembly)
-        allele = Allele(question.chromosome, question.start, question.reference, question.alternate)
-        own = AskAllele(assembly=assembly, **allele._asdict())
+        own = copy(question)
+        own.assembly = assembly
         answer = await ctx.request(own, AlleleAnswer, to=owner, timeout_s=self._timeout_s)
         if answer.HasField("other_assembly"):
             self._assemblies[owner] = answer.other_assembly
-        elif answer.HasField("exists") and not (answer.exists or answer.checked) and needs_check(allele, assembly):
-            raise Refused(f"{owner} may not have understood the wildcard or the chromosome. Upgrade its agentbus")
+        elif isinstance(own, AskAllele) and answer.HasField("exists") and not (answer.exists or answer.checked):
+            allele = Allele(own.chromosome, own.start, own.reference, own.alternate)
+            if needs_check(allele, assembly):
+                raise Refused(f"{owner} may not have understood the wildcard or the chromosome. Upgrade its agentbus")
         return answer
+
+
+def _check_position(question: VariantQuestion, assemblies: Sequence[str]) -> None:
+    """Refuse a question that only an allele beyond the end of the chromosome could match."""
+    length = max(chromosome_length(question.chromosome, each) or inf for each in assemblies)
+    position = question.start if isinstance(question, AskAllele) else max(question.start_from, question.end_from - 1)
+    if position >= length:
+        raise Refused(
+            f"the position {position} is beyond the end of chromosome {question.chromosome}, which has {length:,} "
+            "bases. Correct start, end or assemblyId"
+        )

@@ -1,7 +1,4 @@
-"""The requests and responses of GA4GH Beacon v2, for sequence queries, which get answers of the granularity
-``boolean``.
-
-A parameter that would change the question is refused, never ignored, so that no client mistakes the answer.
+"""The requests and responses of GA4GH Beacon v2. All answers have the granularity ``boolean``.
 
 Reference: https://docs.genomebeacons.org, framework release 2.1.1.
 """
@@ -9,7 +6,6 @@ Reference: https://docs.genomebeacons.org, framework release 2.1.1.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, cast
@@ -23,15 +19,10 @@ from starlette.routing import Route
 from .._support._validation import shown
 from .._web import web_app
 from ..errors import Busy, Refused
-from ._assemblies import assemblies_of
-from ._codec import AskAllele
-from ._vcf import BASES
+from ._beacon_queries import VariantQuestion, parse_question
 
 API_VERSION = "v2.1.1"
 MAX_BODY_BYTES = 1 << 18
-ALLELE = ("assemblyId", "referenceName", "start", "referenceBases", "alternateBases")
-IGNORED = {"skip", "limit", "pagination", "includeResultsetResponses", "requestedSchema", "apiVersion", "testMode"}
-"""Parameters that cannot change a boolean answer."""
 GRANULARITIES = ("boolean", "count", "record")
 VARIANTS = {"entityType": "genomicVariant", "schema": "ga4gh-beacon-variant-v2.0.0"}
 _SCHEMAS = f"https://raw.githubusercontent.com/ga4gh-beacon/beacon-v2/{API_VERSION}"
@@ -57,8 +48,6 @@ _CONFIGURATION = {
     "securityAttributes": {"defaultGranularity": "boolean", "securityLevels": ["PUBLIC"]},
     "entryTypes": _ENTRY_TYPES,
 }
-_NAME = re.compile(r"[!-~]{1,200}")
-_POSITION = re.compile(r"[0-9]{1,18}")
 
 
 class BeaconApi:
@@ -68,7 +57,7 @@ class BeaconApi:
         exists: Answers a question. It raises `Refused` for a wrong question, and `Busy` if the answer is unknown.
     """
 
-    def __init__(self, beacon_id: str, organization: str, exists: Callable[[AskAllele], Awaitable[bool]]) -> None:
+    def __init__(self, beacon_id: str, organization: str, exists: Callable[[VariantQuestion], Awaitable[bool]]) -> None:
         self._id = beacon_id
         self._organization = organization
         self._exists = exists
@@ -133,7 +122,7 @@ class BeaconApi:
             if asked not in GRANULARITIES:
                 raise Refused(f"the granularity {shown(asked)} is unknown. Use requestedGranularity=boolean")
             granularity = asked  # The standard lets a beacon answer with less detail than was requested.
-            exists = await self._exists(_question(given))
+            exists = await self._exists(parse_question(given))
         except (Refused, Busy) as error:
             return self._error(400 if isinstance(error, Refused) else 503, str(error), granularity)
         meta = self._query_meta(granularity) | {"returnedSchemas": [VARIANTS]}
@@ -193,31 +182,7 @@ def _object(name: str, value: object) -> dict[str, Any]:
 
 def _add(given: dict[str, Any], more: Mapping[str, Any]) -> None:
     if twice := given.keys() & more.keys():
-        raise Refused(f"{shown(min(twice))} is given twice. Ask for one allele at a time")
+        raise Refused(
+            f"{shown(min(twice))} is given twice. Give it once, with a comma between the positions of a bracket"
+        )
     given.update(more)
-
-
-def _question(given: Mapping[str, Any]) -> AskAllele:
-    given = {name: value for name, value in given.items() if value not in (None, "", [], {}) and name not in IGNORED}
-    remedy = f"Ask for one allele, with {', '.join(ALLELE)}"
-    if others := given.keys() - ALLELE:
-        raise Refused(f"the parameter {shown(min(others))} is not supported. {remedy}")
-    implied = bool(assemblies_of(str(given.get("referenceName"))))  # A RefSeq accession belongs to an assembly.
-    if missing := [name for name in ALLELE if name not in given and not (name == "assemblyId" and implied)]:
-        raise Refused(f"the question lacks {', '.join(missing)}. {remedy}")
-
-    def checked(name: str, pattern: re.Pattern[str], wanted: str) -> str:
-        value: Any = given[name]
-        if name == "start" and isinstance(value, list) and len(given[name]) == 1:
-            value = given[name][0]
-        if type(value) not in (str, int) or not pattern.fullmatch(str(value)):  # pyright: ignore[reportUnknownArgumentType]
-            raise Refused(f"{name}={shown(given[name])} is not supported. Give {wanted}")
-        return str(value)  # pyright: ignore[reportUnknownArgumentType]
-
-    return AskAllele(
-        assembly=checked("assemblyId", _NAME, "a name such as GRCh37") if "assemblyId" in given else "",
-        chromosome=checked("referenceName", _NAME, "a chromosome such as 2 or chr2"),
-        start=int(checked("start", _POSITION, "one position, counted from 0")),
-        reference=checked("referenceBases", BASES, "the letters A, C, G, T and N"),
-        alternate=checked("alternateBases", BASES, "one allele of the letters A, C, G, T and N"),
-    )

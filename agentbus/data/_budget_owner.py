@@ -1,4 +1,4 @@
-"""What the owners of tables and lists share: a folder, a lease on their name, and an audit of all requests."""
+"""What the owners of tables and lists share: a folder, a lease on their name, spent totals and an audit."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from .._lowlevel.storage import NameLease
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
-from ..errors import BudgetExceeded, Refused, SchemaMismatch, StorageFailed
+from ..errors import AgentBusError, BudgetExceeded, Refused, SchemaMismatch, StorageFailed, error_text
 from ._audit_counts import AuditCounts
 from ._csv_file import Summary
 from ._owner_folder import OwnerFolder, Record
+from ._spent_totals import SpentTotals
 from ._terms import check_asker
 
 
@@ -31,6 +32,7 @@ class BudgetOwner(Agent):
 
     named_after_node: ClassVar[bool] = True
     _counts: AuditCounts
+    _totals: SpentTotals
 
     def __init__(self, askers: tuple[str, ...], folder: str | os.PathLike[str], new: bool) -> None:
         self._askers = askers
@@ -44,10 +46,13 @@ class BudgetOwner(Agent):
 
     @asynccontextmanager
     async def _serving(self, summary: Summary, ctx: Context) -> AsyncGenerator[list[Record]]:
-        """Take the name and the folder, log how the file was read, and yield the records."""
-        async with self._lease.held(ctx):  # first, so that a second owner leaves no folder with an unspent budget
+        """Take the name and the folder, load the totals, log how the file was read, and yield the records."""
+        # The lease comes first, so that a second owner leaves no folder with an unspent budget.
+        async with self._lease.held(ctx) as bucket:
             with self._folder.opened() as records:
                 self._counts = AuditCounts(self._folder.path, self._askers)
+                self._totals = SpentTotals(self._folder, records, bucket)
+                await self._totals.synchronize(ctx)
                 facts = {name: getattr(summary, name) for name in ("encoding", "header", "rows", "people")}
                 ctx.log.info("the file was read", **facts)
                 for name, counts in summary.columns.items():
@@ -57,6 +62,23 @@ class BudgetOwner(Agent):
                 if self._askers:
                     warn_of_unverified_askers(ctx)
                 yield records
+
+    @asynccontextmanager
+    async def _spending(self, ctx: Context) -> AsyncGenerator[None]:
+        """Enclose the recording of an answer, which may be sent only after this block. Raises `StorageFailed`."""
+        await self._synchronize(ctx)  # Another owner may have used the name while this owner was cut off.
+        yield
+        await self._synchronize(ctx)
+
+    async def _synchronize(self, ctx: Context) -> None:
+        try:
+            await self._totals.synchronize(ctx)
+            await self._lease.check(ctx)  # A successor must not have read the totals before this write.
+        except AgentBusError as error:
+            ctx.log.warning("the owner cannot store its spent total on the broker", error=error_text(error))
+            raise StorageFailed(
+                f"{ctx.me} cannot store its spent total on the broker, and gave no answer. Try again later"
+            ) from error
 
     @asynccontextmanager
     async def _admitted(self, ctx: Context) -> AsyncGenerator[None]:

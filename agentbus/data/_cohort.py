@@ -18,9 +18,9 @@ from pathlib import Path
 
 from .._support._file_operations import replace_file
 from ._assemblies import assembly_key, known_chromosomes
-from ._vcf import Allele, VcfContent, read_vcf
+from ._vcf import Allele, VcfContent, bases_match, read_vcf
 
-_FORMAT = 2
+_FORMAT = 3
 """Raise this number when the same file gives another `VcfContent`."""
 _END_BYTES = 1 << 20
 
@@ -106,25 +106,26 @@ class Cohort:
                 tail = len(reference) - head - len(stored.reference)
                 if (
                     0 <= tail <= most_tail
-                    and _matches(reference[head : len(reference) - tail], stored.reference)
-                    and _matches(alternate[head : len(alternate) - tail], stored.alternate)
+                    and bases_match(reference[head : len(reference) - tail], stored.reference)
+                    and bases_match(alternate[head : len(alternate) - tail], stored.alternate)
                 ):
                     return True
         return False
 
+    def has_each_base(self, asked: Allele) -> bool:
+        """Return whether `asked` is a multi-base substitution whose changed bases all have enough carriers."""
+        bases = [] if asked.has_wildcard else asked.trimmed().single_bases()
+        return bool(bases) and all(map(self.has, bases))
+
     def _at(self, chromosome: str, start: int) -> list[Allele]:
         first, end = (bisect_left(self.alleles, Allele(chromosome, each, "", "")) for each in (start, start + 1))
-        return self.alleles[first:end]
+        return [allele for allele in self.alleles[first:end] if not allele.is_symbolic]
 
 
 def _shareable(first: str, second: str) -> int:
     """Return the length of the longest prefix that can be equal, and that leaves a base on each side."""
     most = min(len(first), len(second)) - 1
     return next((at for at in range(most) if first[at] != second[at] and "N" not in (first[at], second[at])), most)
-
-
-def _matches(pattern: str, bases: str) -> bool:
-    return len(pattern) == len(bases) and all(each in ("N", base) for each, base in zip(pattern, bases, strict=True))
 
 
 def _state(file: Path) -> list[int | str] | None:

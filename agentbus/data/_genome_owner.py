@@ -17,8 +17,9 @@ from ..agents._handler_context import Context
 from ..errors import ConfigurationError, Refused
 from ._assemblies import assembly_key, chromosome_key, known_chromosomes
 from ._budget_owner import warn_of_unverified_askers
-from ._codec import AlleleAnswer, AskAllele, DataOffer, DescribeData
+from ._codec import AlleleAnswer, AskAllele, AskRange, DataOffer, DescribeData
 from ._cohort import Cohort
+from ._range_index import VARIANT_TYPES, RangeIndex
 from ._terms import asker_names, check_asker
 from ._vcf import BASES, Allele
 
@@ -32,13 +33,20 @@ class GenomeOwner(Agent):
 
     A sample with one or two copies of an allele is one carrier, and a missing genotype (`./.`) is none. Carriers are
     counted across all files. A line may have several alternate alleles. `FILTER` is ignored, so remove unwanted lines
-    first. Symbolic alleles such as `<DEL>` are ignored, and so are alleles with letters other than `ACGTN`, which a
-    warning counts. A file is refused if it names a sample twice, or if it was written by bgzip and lacks the
-    end-of-file block. Each allele takes about 300 bytes of memory.
+    first. Only range queries find symbolic alleles such as `<DEL>`. Alleles with letters other than `ACGTN` are
+    ignored, with a warning. A file is refused if it names a sample twice, or if it was written by bgzip and lacks
+    the end-of-file block. Each allele takes about 300 bytes of memory.
 
     Before alleles are compared, the bases that `REF` and `ALT` share at their start and end are trimmed. Insertions and
-    deletions are not left-aligned, because that needs the reference genome. Normalize the file with `bcftools norm`,
-    and use left-aligned alleles in queries.
+    deletions are not left-aligned, because that needs the reference genome. A substitution of up to 50 bases, such as
+    `AC` to `GT`, also counts for each base that it changes. A complex allele that also changes the length is not split.
+    Normalize the file with `bcftools norm --atomize -f REFERENCE.fa`, and use left-aligned alleles in queries.
+
+    In a range query, an allele covers the bases of its trimmed `REF`, which include the base before an insertion or a
+    deletion. Its length is the number of bases that it adds (`INS`) or removes (`DEL`), or else replaces. A symbolic
+    allele has the type in its name, so `<CNV>` is neither `DEL` nor `DUP`. Its length comes from `SVLEN` or else from
+    `END`, and is 0 without them. It covers its `POS` and that many further bases, unless it is an insertion or a
+    breakend. `CIPOS` and `CIEND` are ignored.
 
     For GRCh37 and GRCh38, the lengths in the `##contig` lines are checked. A file is refused if a chromosome has its
     length from the other assembly, or if chromosome 1 has its length from NCBI36 or T2T-CHM13. Any other mismatch
@@ -56,6 +64,8 @@ class GenomeOwner(Agent):
         assembly: The reference genome of the file's positions, such as ``"GRCh37"``.
         askers: The names of the agents or nodes that may ask.
         least: The minimum number of samples that must carry an allele for the answer to be yes.
+        ranges: Whether to answer range and bracket queries. By halving ranges, an asker can then list every allele that
+            has `least` carriers. The carriers of different alleles in a range are never added up.
         cache: The folder for the cache, which names the carriers of rare alleles. The default is ``genomes`` in
             ``$AGENTBUS_HOME``. A file is read again only if the file, `least` or `assembly` has changed. The cache's
             files have mode 0600. Protect them like the VCF files, and delete them together with those files.
@@ -75,6 +85,7 @@ class GenomeOwner(Agent):
         assembly: str,
         askers: Iterable[str],
         least: int = LEAST,
+        ranges: bool = False,
         cache: str | os.PathLike[str] | None = None,
     ) -> None:
         self._askers = create_once(self, "askers", lambda: asker_names(askers))
@@ -85,8 +96,11 @@ class GenomeOwner(Agent):
             raise ConfigurationError("the assembly is empty. Name the file's reference genome, such as GRCh37")
         if count("least", least) < 1:
             raise ConfigurationError(f"least={least} is invalid. Use a number of samples above 0")
+        if not isinstance(ranges, bool):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(f"ranges={shown(ranges)} is invalid. Use True or False")
         # A restart must not read the file again, because its errors quote lines and would reach the realm's history.
         self._cohort = create_once(self, "cohort", lambda: Cohort(_paths(file), least, self._assembly, _folder(cache)))
+        self._index = create_once(self, "index", lambda: RangeIndex(self._cohort.alleles)) if ranges else None
 
     @on_start
     async def warn(self, ctx: Context) -> None:
@@ -115,8 +129,8 @@ class GenomeOwner(Agent):
 
     @rpc(DescribeData, DataOffer)
     async def offer(self, request: DescribeData, ctx: Context) -> DataOffer:
-        """Return the assembly."""
-        return DataOffer(kind="cohort", assembly=self._assembly)
+        """Return the assembly, and whether range queries are enabled."""
+        return DataOffer(kind="cohort", assembly=self._assembly, ranges=self._index is not None)
 
     @rpc(AskAllele, AlleleAnswer)
     async def answer(self, request: AskAllele, ctx: Context) -> AlleleAnswer:
@@ -126,14 +140,40 @@ class GenomeOwner(Agent):
             return AlleleAnswer(other_assembly=self._assembly)
         if not (BASES.fullmatch(request.reference) and BASES.fullmatch(request.alternate)):
             raise Refused("the question has no valid bases. Use the letters A, C, G, T and N")
-        try:
-            chromosome = chromosome_key(request.chromosome, self._assembly)
-        except ValueError:
-            return AlleleAnswer(unknown_chromosome=True)
-        if chromosome not in self._cohort.chromosomes:
+        if (chromosome := self._known_chromosome(request.chromosome)) is None:
             return AlleleAnswer(unknown_chromosome=True)
         allele = Allele(chromosome, request.start, request.reference.upper(), request.alternate.upper())
-        return AlleleAnswer(exists=self._cohort.has(allele), checked=needs_check(allele, self._assembly))
+        exists = self._cohort.has(allele)
+        return AlleleAnswer(
+            exists=exists,
+            checked=needs_check(allele, self._assembly),
+            separate_bases=not exists and self._cohort.has_each_base(allele),
+        )
+
+    @rpc(AskRange, AlleleAnswer)
+    async def answer_range(self, request: AskRange, ctx: Context) -> AlleleAnswer:
+        """Return whether enough samples carry one of the alleles that match a range or bracket query."""
+        check_asker(self._askers, ctx.sender, ctx.me)
+        if assembly_key(request.assembly) != assembly_key(self._assembly):
+            return AlleleAnswer(other_assembly=self._assembly)
+        if self._index is None:
+            raise Refused(f"{ctx.me} has not enabled range queries. Ask for one allele")
+        if not all(BASES.fullmatch(bases) for bases in (request.reference, request.alternate) if bases):
+            raise Refused("the question has invalid bases. Use the letters A, C, G, T and N")
+        if request.variant_type and request.variant_type not in VARIANT_TYPES:
+            raise Refused(f"the variant type is unknown. Use one of {', '.join(VARIANT_TYPES)}")
+        if request.start_from >= request.start_below or request.end_from >= request.end_below:
+            raise Refused("the question has an empty bracket. Give start_below and end_below above the lower limits")
+        if (chromosome := self._known_chromosome(request.chromosome)) is None:
+            return AlleleAnswer(unknown_chromosome=True)
+        # A filter that matches nothing reads every allele in the range.
+        return AlleleAnswer(exists=await ctx.work(self._index.has, chromosome, request))
+
+    def _known_chromosome(self, name: str) -> str | None:
+        with suppress(ValueError):
+            if (chromosome := chromosome_key(name, self._assembly)) in self._cohort.chromosomes:
+                return chromosome
+        return None
 
 
 def needs_check(allele: Allele, assembly: str) -> bool:

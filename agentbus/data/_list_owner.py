@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from typing import ClassVar
 
@@ -17,6 +16,7 @@ from ._codec import AskOverlap, DataOffer, DescribeData, OverlapPoints
 from ._csv_file import CsvFormat, Summary
 from ._private_table import read_list
 from ._set_intersection import POINT, Blinder, check_allowance, distinct, point_of, sodium
+from ._spent_totals import entries_account
 from ._terms import asker_names
 
 
@@ -26,7 +26,8 @@ class ListOwner(BudgetOwner):
     The agent is named after its node. The constructor reads the list. If the broker has storage, the agent holds a
     lease on its name, and a second owner of that name does not start.
 
-    The rules for the folder and the lease are the same as for `TableOwner`.
+    The rules for the folder, the lease and the total on the broker are the same as for `TableOwner`. Each asker has its
+    own total, which all agents of the realm can read. Entries stay counted if their answer is lost.
 
     Entries are compared as text and are never converted, because codes such as `250.0` and `250.00` can differ. A list
     is refused if all its entries are whole numbers with decimals, or if a spreadsheet has rounded an entry to a form
@@ -35,7 +36,7 @@ class ListOwner(BudgetOwner):
 
     Args:
         table: The path of a CSV file.
-        column: The column with the entries.
+        column: The column with the entries, by its name or by its position, such as ``"1"``.
         askers: The names of the agents or nodes that may ask.
         most: The total number of entries that one asker may ever test. Without a limit, an asker could discover the
             list by guessing.
@@ -83,16 +84,11 @@ class ListOwner(BudgetOwner):
         self._points, self._summary = create_once(
             self, "list", lambda: _read_points(table, text("column", column), settings)
         )
-        self._tested = Counter[str]()
 
     @lifespan
     async def use_folder(self, ctx: Context) -> AsyncIterator[None]:
         """Take the name and the folder, and load how many entries each asker has tested."""
-        async with self._serving(self._summary, ctx) as records:
-            self._tested.clear()
-            for record in records:
-                if record["kind"] == "overlap":
-                    self._tested[record["asker"]] += record["entries"]
+        async with self._serving(self._summary, ctx):
             yield
 
     @rpc(DescribeData, DataOffer)
@@ -116,17 +112,17 @@ class ListOwner(BudgetOwner):
             owned = await blinder.points(self._points)
             await ctx.work(owned.sort)  # The order of the file would tell the asker where a common entry stands.
             await self._lease.check(ctx)  # A long list takes minutes.
-            await ctx.work(self._charge, len(asked), ctx.sender, ctx.me, ctx.clock())
+            async with self._spending(ctx):
+                await ctx.work(self._charge, len(asked), ctx.sender, ctx.me, ctx.clock())
         return OverlapPoints(asked=b"".join(asked), owned=b"".join(owned))
 
     def _left(self, asker: str) -> int:
-        return max(0, self._most - self._tested[asker])
+        return max(0, self._most - self._totals.spent(entries_account(asker)))
 
     def _charge(self, entries: int, asker: str, owner: str, now_s: float) -> None:
         with self._folder.lock:
             check_allowance(entries, self._left(asker), owner)
-            self._folder.append("overlap", asker, now_s, entries=entries)
-            self._tested[asker] += entries
+            self._totals.charge("overlap", asker, now_s, entries=entries)
 
 
 def _read_points(table: str | os.PathLike[str], column: str, settings: CsvFormat) -> tuple[bytes, Summary]:

@@ -1,6 +1,6 @@
 """An owner's folder, which records everything that the owner has given away.
 
-The budget is the sum over these records. It is not stored on the broker, because other people control the broker.
+The spent budget is the sum over these records, unless the broker has a larger total. See `SpentTotals`.
 
 ``records.jsonl`` has a header line, and then one JSON object per line. A record is flushed to disk before its answer is
 sent. An incomplete last line therefore belongs to an answer that was never sent, and is removed. Any other damage stops

@@ -18,8 +18,9 @@ from functools import lru_cache, partial
 from math import floor
 from typing import NamedTuple
 
-from ..tables import SHOWN, BadInput, Row, cleaned
-from ._csv_file import EXAMPLES, MARKERS, CellCounts, CsvFormat, Summary, folded, opened
+from ..tables import SHOWN, BadInput, Row, Table, cleaned
+from ..tables._table_reader import MissingColumn
+from ._csv_file import EXAMPLES, MARKERS, CellCounts, CsvFile, CsvFormat, Summary, folded, opened
 from ._questions import NUMBER, Cells
 from ._terms import CategoryColumn, Column, NumericColumn, Terms
 
@@ -47,6 +48,7 @@ _SUSPICIOUS = {
     "have control characters": re.compile(r"[^\x00-\x08\x0e-\x1b]*[\x00-\x08\x0e-\x1b].*", re.DOTALL),
 }
 _KEEP_WORDS = "If such a word is a real value, add an empty string to `missing` to turn off the default markers"
+_WITHOUT_IDS = "If the table has no ids and each row is a different person, replace `person` with row_is_person = true"
 _SET_DECIMAL = 'Add decimal = "." or decimal = "," to the terms'
 
 
@@ -88,18 +90,19 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
     keys: list[tuple[int, str]] = []  # the index and the person of each example
     clean = io.StringIO()
     writer = csv.writer(clean, lineterminator="\n")
-    with opened(path, [terms.person, *(column.name for column in columns.values())], terms.csv_format) as file:
-        table, summary = file.table, file.summary
-        person = table.place(terms.person)
-        people = _People(terms, table.header[person])
+    wanted = [name for name in (terms.person, *(column.name for column in columns.values())) if name]
+    with opened(path, wanted or None, terms.csv_format) as file:
+        table = _table_with_ids(file, terms.person, 'write person = "1" in the terms', _WITHOUT_IDS)
+        summary = file.summary
+        people = _RowsAsPeople(table) if terms.row_is_person else _People(terms, table)
         readers = [(name, table.place(each.name), _reader(each, terms)) for name, each in columns.items()]
-        names = {person: terms.person} | {place: columns[name].name for name, place, _ in readers}
+        names = {table.place(name): name for name in wanted}
         header = {place: name for place, cell in enumerate(table.header) if (name := names.get(place, cell))}
         writer.writerow(header.values())
         for row in file.rows():
             texts = list(row.cells)
             try:
-                key = people.add(row.cells[person], row.line)
+                key = people.add(row)
                 for name, place, read in readers:
                     cell = _read_cell(read, row, place, columns[name], counts[name])
                     cells[name].append(cell.value)
@@ -111,10 +114,10 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
                 writer.writerow([texts[place].strip() for place in header])
     for index, key in keys:
         values = (f"{each.name}={_shown(each, cells[name][index])}" for name, each in columns.items())
-        summary.examples.append(", ".join([f"{terms.person}={key}", *values]))
-    summary.people = len(people.lines)
+        summary.examples.append(", ".join([f"{terms.person or 'line'}={key}", *values]))
+    summary.people = len(people)
     summary.columns = {columns[name].name: each for name, each in counts.items()}
-    summary.warnings += [*people.warnings, *people.doubts(), *_column_warnings(counts, summary.rows)]
+    summary.warnings += [*people.doubts(), *_column_warnings(counts, summary.rows)]
     return PrivateTable(cells, clean.getvalue().encode() if terms.approvers else b"", summary)
 
 
@@ -123,7 +126,8 @@ def read_list(path: str | os.PathLike[str], column: str, settings: CsvFormat) ->
     entries: list[str] = []
     counts, marked = CellCounts(), 0
     with opened(path, [column], settings) as file:
-        place, summary = file.table.place(column), file.summary
+        place = _table_with_ids(file, column, 'pass --column 1 (column="1")').place(column)
+        summary = file.summary
         heading = folded(file.table.header[place])
         for row in file.rows():
             entry = cleaned(row.cells[place])
@@ -175,6 +179,19 @@ def entry_warnings(keys: Collection[str]) -> list[str]:
     ]
 
 
+def _table_with_ids(file: CsvFile, column: str, use_first: str, *remedies: str) -> Table:
+    """Find the header. If it lacks the column with the ids, the error explains how to use a column without a name."""
+    try:
+        return file.table
+    except MissingColumn as error:
+        if not column or error.column != column or not any(error.header):
+            raise
+        if not error.header[0]:
+            remedy = "give it a heading" if "1" in error.header else use_first  # A name goes before a position.
+            remedies = (f"The first column has no name. If it has the ids, {remedy}", *remedies)
+        raise BadInput(". ".join([str(error), *remedies])) from None
+
+
 def _is_missing(cell: str, markers: Collection[str]) -> bool:
     return folded(cell) in markers or not comparable(cell)
 
@@ -187,26 +204,53 @@ def _check_entries(entries: list[str], where: str, column: str) -> None:
         raise BadInput(f"{where}the last {column} is {last!r}, which looks like a summary of other rows. Delete it")
 
 
+class _RowsAsPeople:
+    """Counts the people of a table without ids, in which only a repeated header or a total can be noticed."""
+
+    def __init__(self, table: Table) -> None:
+        self._header = [folded(cell) for cell in table.header]
+        self._count = 0
+        self._last = Row(0, [])
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, row: Row) -> str:
+        """Return the row's line, which stands for the person. Raises `ValueError`."""
+        repeats = all(folded(cell) == heading for cell, heading in zip(row.cells, self._header, strict=True))
+        if repeats and not all(map(NUMBER.fullmatch, self._header)):  # Numbered headings may equal a real row.
+            raise ValueError("the header is repeated. Delete this row")
+        self._count, self._last = self._count + 1, row
+        return str(row.line)
+
+    def doubts(self) -> Iterator[str]:
+        """Warn of a last row that may not be a person."""
+        return _footer_warning(next(filter(None, map(folded, self._last.cells)), ""), self._last.line)
+
+
 class _People:
-    """Checks that each row names a person, and that no person has more rows than the terms allow.
+    """Checks that each row names a person, and that no person has more rows than the terms allow."""
 
-    Attributes:
-        lines: The lines of each person's rows.
-    """
-
-    def __init__(self, terms: Terms, column: str) -> None:
-        self._column, self._heading = column, comparable(column)
-        self._most = terms.rows_per_person
+    def __init__(self, terms: Terms, table: Table) -> None:
+        self._place = table.place(terms.person)
+        heading = table.header[self._place]
+        self._column, self._heading = heading or f"column {self._place + 1}", comparable(heading)
+        self._most, self._decimal = terms.rows_per_person, terms.decimal
         # A code such as 99 is meant for the other columns, and people are often numbered.
         self._markers = {marker for marker in terms.csv_format.markers if not _readings(marker, "")}
         self._listed = terms.csv_format.missing or ()
-        self.lines: dict[str, list[int]] = {}
-        self.warnings: list[str] = []
+        self._lines: dict[str, list[int]] = {}  # the lines of each person's rows
+        self._warnings: list[str] = []
 
-    def add(self, cell: str, line: int) -> str:
+    def __len__(self) -> int:
+        return len(self._lines)
+
+    def add(self, row: Row) -> str:
         """Return the person as it is compared. Raises `ValueError`."""
+        cell, line = row.cells[self._place], row.line
         person, found = comparable(cell), f"{self._column} is {cell[:SHOWN]!r}"
-        if whole := _WITH_ZERO.fullmatch(person):  # Joined files may spell one person as 17 and as 17.0.
+        # Joined files may spell one person as 17 and as 17.0, but 17.000 may be seventeen thousand.
+        if (whole := _WITH_ZERO.fullmatch(person)) and _readings(person, self._decimal) <= {Decimal(whole[1])}:
             person = whole[1]
         if not person:
             raise ValueError(f"{self._column} is empty. Name the person, or delete the row")
@@ -215,12 +259,12 @@ class _People:
             # With one row for each person, a single NA may well be somebody's initials, and a second NA is refused.
             if self._most > 1 or folded(cell) in self._listed:
                 raise ValueError(f"{found}, which stands for a missing value. {remedy}")
-            self.warnings.append(f"the person in line {line} is a word that stands for a missing value. {remedy}")
+            self._warnings.append(f"the person in line {line} is a word that stands for a missing value. {remedy}")
         if person == self._heading:
             raise ValueError("the header is repeated. Delete this row")
         if person.rstrip(":") in _SUMMARIES:
             raise ValueError(f"{found}, which looks like a summary of other rows. Delete this row")
-        lines = self.lines.setdefault(person, [])
+        lines = self._lines.setdefault(person, [])
         if lines and _ROUNDED.fullmatch(person):
             raise ValueError(
                 f"{found}, as in line {lines[0]}. A spreadsheet has rounded this number, so different people may "
@@ -236,9 +280,10 @@ class _People:
 
     def doubts(self) -> Iterator[str]:
         """Warn of rows that may not be the people that they seem to be. They stay, because 01 and 1 may differ."""
+        yield from self._warnings
         first: dict[str, int] = {}
         pairs: list[tuple[int, int]] = []
-        for person, (line, *_) in self.lines.items():
+        for person, (line, *_) in self._lines.items():
             if (number := _DECORATED.fullmatch(person)) and (
                 other := first.setdefault(_THOUSANDS.sub("", number[1]), line)
             ) != line:
@@ -249,8 +294,20 @@ class _People:
                 f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Use one spelling for each person, "
                 "because otherwise the noise is too small to hide that person"
             )
-        if self.lines and _FOOTER.match(last := next(reversed(self.lines))):
-            yield f"line {self.lines[last][0]} counts as a person, but looks like a total or a note. Check this line"
+        for whole in () if self._decimal else filter(None, map(_WITH_ZERO.fullmatch, self._lines)):
+            if whole[1] in self._lines:
+                yield (
+                    f"the ids in the lines {self._lines[whole[1]][0]} and {self._lines[whole[0]][0]} count as two "
+                    f"people, but are equal if the three zeros are decimals. {_SET_DECIMAL}"
+                )
+                break
+        if last := next(reversed(self._lines), ""):
+            yield from _footer_warning(last, self._lines[last][0])
+
+
+def _footer_warning(cell: str, line: int) -> Iterator[str]:
+    if _FOOTER.match(cell):
+        yield f"line {line} counts as a person, but looks like a total or a note. Check this line"
 
 
 def _read_cell(read: Callable[[str], Cell], row: Row, place: int, column: Column, counts: CellCounts) -> Cell:

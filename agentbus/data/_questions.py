@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from decimal import Decimal
 from fractions import Fraction
+from math import ceil, floor
 from typing import ClassVar, NamedTuple
 
 from .._support._validation import listed, shown, text
@@ -42,7 +43,9 @@ class Count:
     Attributes:
         where: Conditions that select the rows to count. Each condition compares a column with a value, such as ``"stage
             >= 2"`` or ``"sex = f"``. A row is counted only if all conditions hold. The operators are `=`, `!=`, `<`,
-            `<=`, `>` and `>=`. A column with categories supports only the first two.
+            `<=`, `>` and `>=`. A column with categories supports only the first two. Conditions that no value within
+            the terms can meet, alone or together, are refused before any budget is spent. A number beyond a bound
+            counts as that bound, so with an upper bound of 90, ask for ``"age >= 90"`` instead of ``"age > 90"``.
     """
 
     kind: ClassVar[str] = "count"
@@ -153,6 +156,8 @@ class TableQuery:
         if len(question.where) > MAX_CONDITIONS:
             raise ConfigurationError(f"the question has too many comparisons. Use at most {MAX_CONDITIONS}")
         self.conditions = sorted({_condition(each, columns) for each in question.where})
+        for name in dict.fromkeys(each.column for each in self.conditions):
+            _check_satisfiable([each for each in self.conditions if each.column == name], columns[name])
         self.column = None if self.kind == Count.kind else _find(question.column, columns)
         self._starts = range(0)  # the lowest cell of each bin
         if isinstance(self.column, CategoryColumn):
@@ -258,6 +263,29 @@ def _condition(condition: str, columns: Mapping[str, Column]) -> RowCondition:
     if sign not in ("=", "!=") or key not in keys:
         raise ConfigurationError(f"{shown(condition)} is invalid. Use = or != with one of {str(column)[:200]}")
     return RowCondition(f"{name} {sign} {key!r}", name, sign, keys.index(key))
+
+
+def _check_satisfiable(conditions: Sequence[RowCondition], column: Column) -> None:
+    """Refuse the conditions on one column if no cell can meet them all, because the answer would be pure noise."""
+    low, high = (column.low, column.high) if isinstance(column, NumericColumn) else (0, len(column.categories) - 1)
+    excluded = {each.value for each in conditions if each.sign in ("!=", "<", ">")}
+    for _, _, sign, value in conditions:
+        if sign in ("=", ">", ">="):
+            low = max(low, ceil(value))
+        if sign in ("=", "<", "<="):
+            high = min(high, floor(value))
+    if all(cell in excluded for cell in range(low, high + 1)):
+        if isinstance(column, NumericColumn):
+            reason = (
+                f"The terms give {column.name!r} the bounds {column.text(column.low)} to {column.text(column.high)} in "
+                f"steps of {column.text(1)}, and any other number counts as the nearest of these values"
+            )
+        else:
+            reason = f"A row has only one of the categories {str(column)[:200]}"
+        raise ConfigurationError(
+            f"the condition {' and '.join(each.text for each in conditions)} can never hold, so nothing was spent. "
+            f"{reason}. Use a condition that one of these values meets"
+        )
 
 
 def _bins(column: NumericColumn, step: str) -> range:

@@ -38,6 +38,7 @@ from ._noise import opendp, with_noise
 from ._owner_folder import Record, iso_time
 from ._private_table import read_table
 from ._questions import TableQuery, WrittenQuestion
+from ._spent_totals import EPSILON
 from ._terms import Terms, epsilon_text
 
 if TYPE_CHECKING:  # This module needs two more extras.
@@ -62,15 +63,21 @@ class TableOwner(BudgetOwner):
     `decimal`, `rows_per_person`, `columns` or a setting for reading the file. The owner does not start if the records
     are damaged. If they are moved or changed while it runs, it answers no new question until it is restarted.
 
-    To move an owner, stop it, copy its folder, and start it on the new machine. The lease does not compare folders, so
-    an older copy has an older budget. After a crash, the owner waits 12 s for its old lease to end, but after an
-    ordinary stop it starts at once. An owner that cannot renew its lease for 12 s logs a warning, and answers with
-    `Busy` until the storage is back. If another owner has taken the name by then, the first owner fails, as do its
-    restarts, and it stops. The lease is in the bucket `checkpoints`, at the hub if the realm has sites.
+    Before an answer is sent, the spent total is also stored on the broker, without expiry. If that fails, the asker
+    gets `StorageFailed`, and a retry is not charged twice. The owner uses the larger of the broker's total and the
+    folder's total, and logs a warning if they differ. With its next new answer, it records the missing amount in the
+    folder. Questions whose answers are missing from the folder are charged again. The total belongs to the owner's
+    name, so serve other data under another name. It is the key `NAME.spent` in the bucket `checkpoints`. With
+    identities, only a node that is enrolled for this name or for `*` can write the key. Such a node, or whoever
+    controls the broker, can use up the budget, but cannot lower the folder's total.
 
-    A second owner never becomes a standby, because two owners of one name could each spend the whole budget. The budget
-    is not stored on the broker, because whoever controls the broker could change it. Repeats and refusals are only
-    counted, and `agentbus data log` shows these counts after the records.
+    To move an owner, stop it, copy its folder, and start it on the new machine. After a crash, the owner waits 12 s for
+    its old lease to end, but after an ordinary stop it starts at once. An owner that cannot renew its lease for 12 s
+    logs a warning, and answers with `Busy` until the storage is back. If another owner has taken the name by then, the
+    first owner fails, as do its restarts, and it stops. A second owner never becomes a standby. The lease is in the
+    same bucket as the total, at the hub if the realm has sites.
+
+    Repeats and refusals are only counted, and `agentbus data log` shows these counts after the records.
 
     Args:
         table: The path of a CSV file with one row for each person, or as many as `Terms.rows_per_person` allows.
@@ -78,7 +85,7 @@ class TableOwner(BudgetOwner):
         folder: The folder in which the agent records each answer. These records show how much of the privacy budget has
             been spent. Only one owner agent can use the folder at a time.
         new: Set this to true for the first start, when `folder` has no records yet. If `new` is false, a folder without
-            records is an error. Existing records are never reset.
+            records is an error. Existing records and the total on the broker are never reset.
         fuel: The approximate maximum number of instructions that a program may execute.
         memory: The maximum memory that a program may use, in bytes.
 
@@ -113,7 +120,6 @@ class TableOwner(BudgetOwner):
         self._table = create_once(self, "table", lambda: read_table(table, terms))
         opendp()
         self._fingerprint = _fingerprint(terms)
-        self._spent = 0
         self._answers: dict[tuple[str, int, str], Record] = {}
         self._programs: ApprovedPrograms | None = None
         if terms.approvers:
@@ -128,7 +134,6 @@ class TableOwner(BudgetOwner):
         """Take the name and the folder, and load the spent budget and the stored answers."""
         async with self._serving(self._table.summary, ctx) as all_records:
             records = [record for record in all_records if record["kind"] == "statistic"]
-            self._spent = sum(record["millionths"] for record in records)
             self._answers = {(each["question"], each["millionths"], each["terms"]): each for each in records}
             yield
 
@@ -153,7 +158,8 @@ class TableOwner(BudgetOwner):
         """Answer a question with noise, and charge its epsilon to the budget."""
         async with self._admitted(ctx):
             query = self._query(request, ctx.me)
-            record = await ctx.work(self._answer, query, request.millionths, ctx.sender, ctx.me, ctx.clock())
+            async with self._spending(ctx):
+                record = await ctx.work(self._answer, query, request.millionths, ctx.sender, ctx.me, ctx.clock())
         # An earlier release has recorded only the time of the answer, before which it had read the table.
         read_at = datetime.fromisoformat(record.get("read_at") or record["time"])
         return NoisyNumbers(numbers=record["answer"], read_at_s=int(read_at.timestamp()))
@@ -181,7 +187,7 @@ class TableOwner(BudgetOwner):
         return AnswerReply(node=ctx.node) if self._programs is None else self._programs.desk.take_answer(request, ctx)
 
     def _left(self) -> int:
-        return max(0, self._terms.budget - self._spent)
+        return max(0, self._terms.budget - self._totals.spent(EPSILON))
 
     def _query(self, request: AskStatistic, owner: str) -> TableQuery:
         """Check a question against the terms. Raises `Refused`."""
@@ -219,8 +225,7 @@ class TableOwner(BudgetOwner):
             answer = with_noise(exact, query, millionths)
             values, margin = combined(query, millionths, [answer])
             record: Record = {**about, "answer": answer, "values": values, "margin": margin, "read_at": self._read_at}
-            self._folder.append("statistic", asker, now_s, **record)
-            self._spent += millionths
+            self._totals.charge("statistic", asker, now_s, **record)
             self._answers[key] = record
             return record
 

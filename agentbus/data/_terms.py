@@ -29,6 +29,7 @@ MAX_BINS = 10_000
 MAX_ROWS_PER_PERSON = 100_000
 _SETTINGS = (
     *("person", "epsilon", "columns", "askers", "approvers", "decimal", "edition", "rows_per_person"),
+    "row_is_person",
     *FORMAT_SETTINGS,
 )
 
@@ -138,7 +139,12 @@ class Terms:
 
     Args:
         person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A warning
-            names the lines of ids that differ only in formatting, such as `001` and `1`.
+            names the lines of ids that differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
+            if `decimal` is ``"."``, and `1,000` only if it is ``","``. Give a column without a name by its position,
+            such as ``"1"`` for the first column that R and pandas write. Either `person` or `row_is_person` is
+            required.
+        row_is_person: Declares that each row is a different person, for a table without ids. The owner cannot check
+            this, and a person with two rows is protected only by twice the epsilon. Empty rows are skipped.
         epsilon: The total privacy budget. Everyone who asks questions shares this budget, and it is never renewed.
         columns: The columns that questions may use. Each key is a column's name. Its value is either a list of
             categories, or numeric bounds such as ``{"from": 0, "to": 100}``. For a column with decimals, also give the
@@ -180,7 +186,8 @@ class Terms:
     def __init__(
         self,
         *,
-        person: str,
+        person: str | None = None,
+        row_is_person: bool = False,
         epsilon: float,
         columns: Mapping[str, Any],
         askers: Iterable[str] | None = None,
@@ -193,25 +200,30 @@ class Terms:
         missing: Iterable[str] | None = None,
         one_row_per_line: bool = False,
     ) -> None:
-        if not isinstance(person, str) or not folded(person):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise ConfigurationError(f'person={shown(person)} is invalid. Name a column, as in person = "id"')
+        self.person, self.row_is_person = _person_column(person, row_is_person), row_is_person
         if decimal not in ("", ".", ","):
             raise ConfigurationError(f'decimal={shown(decimal)} is invalid. Use "." or ","')
         number = whole(edition)
         if number is None or not 0 <= number < 1 << 63:
             raise ConfigurationError(f"edition={shown(edition)} is invalid. Use a whole number such as 2")
-        self.person, self.decimal, self.edition = cleaned(person), decimal, number
+        self.decimal, self.edition = decimal, number
         rows = None if isinstance(rows_per_person, bool) else whole(rows_per_person)
         if rows is None or not 0 < rows <= MAX_ROWS_PER_PERSON:
             raise ConfigurationError(
                 f"rows_per_person={shown(rows_per_person)} is invalid. Use a whole number from 1 to "
                 f"{MAX_ROWS_PER_PERSON:,}"
             )
+        if row_is_person and rows > 1:
+            raise ConfigurationError(
+                f"row_is_person contradicts rows_per_person = {rows}. Name the column with the ids as `person` instead"
+            )
         self.rows_per_person = rows
         self.csv_format = CsvFormat.of(encoding, header, missing, one_row_per_line)
         self.budget = millionths(epsilon)
         self.epsilon = self.budget / MILLION
         self.columns = _columns(columns)
+        if row_is_person and not self.columns and header is None:
+            raise ConfigurationError("the terms name no column by which to find the header. Add one, or set `header`")
         self.askers = () if askers is None else asker_names(askers)
         self.approvers = _strings("approvers", approvers) if approvers else ()
         if self.approvers and not self.askers:
@@ -223,7 +235,7 @@ class Terms:
         try:
             content = Path(path).read_bytes()
             settings = tomllib.loads(content.decode(marked_encoding(content)))
-            _check_keys(settings, _SETTINGS, _SETTINGS[:3], "the terms")
+            _check_keys(settings, _SETTINGS, ("epsilon", "columns"), "the terms")
             return cls(**settings)
         except OSError as error:
             raise ConfigurationError(f"cannot read the terms in {path}: {error.strerror}") from None
@@ -233,6 +245,23 @@ class Terms:
             raise ConfigurationError(f"{path} is not valid TOML: {error}") from None
         except ConfigurationError as error:
             raise ConfigurationError(f"{path}: {error}") from None
+
+
+def _person_column(person: object, row_is_person: object) -> str:
+    """Return the column that identifies a person, or an empty string if each row is a person."""
+    if not isinstance(row_is_person, bool):
+        raise ConfigurationError(f"row_is_person={shown(row_is_person)} is invalid. Use true or false")
+    if row_is_person:
+        if person is not None:
+            raise ConfigurationError("both `person` and `row_is_person` are set. Keep `person` if the table has ids")
+        return ""
+    if not isinstance(person, str) or not folded(person):
+        problem = "'person' is missing from the terms" if person is None else f"person={shown(person)} is invalid"
+        raise ConfigurationError(
+            f'{problem}. Name a column, as in person = "id", or write person = "1" for a first column without a name. '
+            "If each row is a different person, you can set row_is_person = true instead, above the line [columns]"
+        )
+    return cleaned(person)
 
 
 def _strings(name: str, given: object) -> tuple[str, ...]:

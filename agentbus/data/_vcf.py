@@ -22,8 +22,15 @@ from ._assemblies import assembly_with_length, chromosome_key, chromosome_length
 
 BASES = re.compile(r"[ACGTN]+", re.IGNORECASE | re.ASCII)
 FIXED_COLUMNS = 9
+MAX_SUBSTITUTION = 50
+"""The longest multi-base substitution that is split into single bases. A longer one is a structural variant."""
 _SYMBOLIC = re.compile(r"[*.].*|.*[.]|.*[][<>].*")
 """Matches the alleles that the specification allows besides bases, such as ``<DEL>`` and breakends."""
+_NO_VARIANT = frozenset(("*", ".", "<*>", "<NON_REF>", "<X>", "<CN1>"))
+_COPY_NUMBER = re.compile(r"CN(\d+)")
+_INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
+_AT_ONE_BASE = ("INS", "BND")
+"""The types of symbolic alleles that cover only the base at their position."""
 _CONTIG = re.compile(r"##contig=<(?:.*,\s*)?ID=([^,>]+)")
 _LENGTH = re.compile(r"[<,]\s*length=(\d{1,18})")
 _BGZF_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000000")
@@ -31,16 +38,54 @@ _BGZF_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000
 _chromosome_key = lru_cache(1024)(chromosome_key)
 _OTHER_LENGTH = "{count:,} of the ##contig lines have a length that does not match {assembly}. Check the assembly"
 _BEYOND_END = "{count:,} of the positions are beyond the end of their chromosome in {assembly}. Check the assembly"
+_NO_END = "{count:,} of the symbolic alleles have no valid END or SVLEN, so range queries find them only at their POS"
 _OTHER_LETTERS = "{count:,} of the alleles have letters other than A, C, G, T and N, and are left out"
 
 
 class Allele(NamedTuple):
-    """An alternate allele. `start` counts from 0, as in Beacon."""
+    """An alternate allele. `start` counts from 0, as in Beacon.
+
+    A symbolic allele, such as ``<DEL>``, has no `reference`. Its `symbolic_length` is 0 if the file gives no length.
+    """
 
     chromosome: str
     start: int
     reference: str
     alternate: str
+    symbolic_length: int = 0
+
+    @property
+    def is_symbolic(self) -> bool:
+        """Whether the allele is a structural variant that is not written as bases."""
+        return not self.reference
+
+    @property
+    def end(self) -> int:
+        """The position after the last reference base."""
+        if self.is_symbolic:
+            return self.start + 1 + (0 if self.variant_type in _AT_ONE_BASE else self.symbolic_length)
+        return self.start + len(self.reference)
+
+    @property
+    def length(self) -> int:
+        """The number of bases that are gained or lost, or else replaced."""
+        if self.is_symbolic:
+            return self.symbolic_length
+        return abs(len(self.alternate) - len(self.reference)) or len(self.reference)
+
+    @property
+    def variant_type(self) -> str:
+        """SNP, MNP, INS, DEL or BND, or the first part of a symbolic name, such as DUP for ``<DUP:TANDEM>``."""
+        if not self.is_symbolic:
+            if gained := len(self.alternate) - len(self.reference):
+                return "INS" if gained > 0 else "DEL"
+            return "SNP" if len(self.reference) == 1 else "MNP"
+        if not self.alternate.startswith("<"):
+            return "INS" if self.alternate.endswith(">") else "BND"
+        name = self.alternate.strip("<>").partition(":")[0]
+        if copies := _COPY_NUMBER.fullmatch(name):  # The 1000 Genomes Project counts the copies on one chromosome.
+            return "DEL" if copies[1] == "0" else "DUP"
+        return name
 
     @property
     def has_wildcard(self) -> bool:
@@ -56,6 +101,18 @@ class Allele(NamedTuple):
             start += head
             reference, alternate = reference[head : len(reference) - tail], alternate[head : len(alternate) - tail]
         return Allele(self.chromosome, start, reference, alternate)
+
+    def single_bases(self) -> list[Allele]:
+        """Return the changed bases of a trimmed multi-base substitution, or nothing for any other allele."""
+        if not 1 < len(self.reference) == len(self.alternate) <= MAX_SUBSTITUTION:
+            return []
+        pairs = enumerate(zip(self.reference, self.alternate, strict=True), self.start)
+        return [Allele(self.chromosome, start, old, new) for start, (old, new) in pairs if old != new]
+
+
+def bases_match(pattern: str, bases: str) -> bool:
+    """Compare bases with a pattern, in which N is any one base."""
+    return len(pattern) == len(bases) and all(each in ("N", base) for each, base in zip(pattern, bases, strict=True))
 
 
 def _shared(first: str, second: str) -> int:
@@ -183,8 +240,8 @@ def _header_width(cells: list[str], path: str) -> int:
 
 
 def _line_carriers(cells: list[str], chromosome: str, doubts: Counter[str]) -> Iterator[tuple[Allele, set[int]]]:
-    """Yield each allele of a line that has carriers. Symbolic alleles, such as ``<DEL>``, are left out."""
-    _, position, _, reference, alternates, *_, keys = cells[:FIXED_COLUMNS]
+    """Yield each allele of a line that has carriers, and the single bases of each multi-base substitution."""
+    _, position, _, reference, alternates, _, _, info, keys = cells[:FIXED_COLUMNS]
     if not (position.isascii() and position.isdecimal()):
         raise ValueError("POS is not a whole number")
     if keys.partition(":")[0] != "GT":
@@ -197,10 +254,26 @@ def _line_carriers(cells: list[str], chromosome: str, doubts: Counter[str]) -> I
     for index, samples in carriers.items():
         if index > len(choices):
             raise ValueError(f"a genotype names allele {index}, but ALT has only {len(choices)}")
-        if BASES.fullmatch(reference) and BASES.fullmatch(choices[index - 1]):
-            yield Allele(chromosome, int(position) - 1, reference, choices[index - 1]).trimmed(), samples
-        elif not _SYMBOLIC.fullmatch(choices[index - 1]):
+        start, alternate = int(position) - 1, choices[index - 1]
+        if BASES.fullmatch(reference) and BASES.fullmatch(alternate):
+            allele = Allele(chromosome, start, reference, alternate).trimmed()
+            yield from ((each, set(samples)) for each in allele.single_bases())
+            yield allele, samples
+        elif not _SYMBOLIC.fullmatch(alternate):
             doubts[_OTHER_LETTERS] += 1
+        elif alternate.upper() not in _NO_VARIANT:
+            allele = Allele(chromosome, start, "", alternate.upper(), _symbolic_length(info, index, int(position)))
+            doubts[_NO_END] += not allele.length and allele.variant_type not in _AT_ONE_BASE
+            yield allele, samples
+
+
+def _symbolic_length(info: str, index: int, position: int) -> int:
+    """Return the length of the symbolic allele with this number, or 0 if the column INFO does not give it."""
+    fields = dict(entry.partition("=")[::2] for entry in info.split(";"))
+    lengths, end = fields.get("SVLEN", "").split(","), fields.get("END", "")
+    length = lengths[min(index, len(lengths)) - 1]
+    own = abs(int(length)) if _INTEGER.fullmatch(length) else 0
+    return own or (max(0, int(end) - position) if _INTEGER.fullmatch(end) else 0)
 
 
 @lru_cache(1024)

@@ -32,6 +32,18 @@ _HEADER_LINES = 20
 _WRAPPED_NAMED = 10
 
 
+class MissingColumn(BadInput):
+    """No line has all required columns.
+
+    Attributes:
+        column: the first required column that the likely header lacks.
+        header: the cells of the likely header.
+    """
+
+    column: str = ""
+    header: Sequence[str] = ()
+
+
 class Row(NamedTuple):
     """The cells of a row, one per header column, and the number of the line on which the row ends."""
 
@@ -92,7 +104,7 @@ class Table:
             if header and not first:
                 raise BadInput(f"{name} has no line {header}. Correct `header`")
             if wanted is not None:
-                raise BadInput(self._missing(first, wanted, above + 1))
+                raise self._missing(first, wanted, above + 1)
             self.header = _cells(first[:1], self.separator)
         self.skipped, self.header_end = above + start, above + start + count
         self._rest = chain(first[start + count :], lines)
@@ -115,6 +127,8 @@ class Table:
             if len(cells) != width:
                 if len(cells) < named or any(map(cleaned, cells[width:])):
                     text = f"{len(cells)} values, but the header names {width} columns"
+                    if len(cells) == width + 1 and line == self.header_end + 1:
+                        text += ". If each row starts with a row name, as from R's write.table, add a heading for it"
                     raise BadInput(f"{self.name}, line {line}: {text}")
                 cells.extend([""] * (width - len(cells)))  # The header may end with separators.
                 del cells[width:]
@@ -194,13 +208,17 @@ class Table:
                 return separator, cells
         return None
 
-    def _missing(self, lines: Sequence[str], wanted: Sequence[str], number: int) -> str:
-        """Build the error message for a file that lacks a required column."""
-        rows = [[cleaned(cell) for cell in line.split(mark)] for line in lines for mark in SEPARATORS if mark in line]
-        header = next((row for row in rows if len(row) > 1), [cleaned(line) for line in lines[:1]])
+    def _missing(self, lines: Sequence[str], wanted: Sequence[str], number: int) -> MissingColumn:
+        """Build the error for a file that lacks a required column."""
+        rows = [row for line in lines for mark in SEPARATORS if len(row := _cells([line], mark)) > 1]
+        rows += [[cleaned(line)] for line in lines[:1]]
+        header = max(rows or [[""]], key=lambda row: sum(_has(row, [name]) for name in wanted))
         lacking = next((name for name in wanted if not _has(header, [name])), "")
-        there = f"; there are {', '.join(header)[:160]}" if any(header) else ": it is empty"
-        return f"{self.name}, line {number}: no column {lacking!r}{there}"
+        names = ", ".join(cell or "(no name)" for cell in header)
+        there = f"; there are {names[:160]}" if any(header) else ": it is empty"
+        error = MissingColumn(f"{self.name}, line {number}: no column {lacking!r}{there}")
+        error.column, error.header = lacking, header
+        return error
 
 
 def marked_encoding(start: bytes) -> str:

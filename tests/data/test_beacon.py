@@ -178,7 +178,7 @@ async def test_other_questions_get_the_error_response(tmp_path):
             ("start", "90,110"),
             ("start", "9" * 30),
             ("start", "243199373"),
-            ("end", "100"),
+            ("end", "99"),
             ("filters", "NCIT:C20197"),
             ("alternateBases", "A,T"),
             ("referenceName", "refseq:NC_000002.12"),
@@ -219,6 +219,8 @@ async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp
 async def test_the_example_requests_of_the_specification_get_the_answer_or_an_error(tmp_path):
     examples = json.loads(Path(__file__).with_name("beacon_requests.json").read_text())["examples"]
     answered = {f"Beacon Sequence Queries: Beacon {kind}" for kind in ("v2 GET", "v2 POST", "v1")}
+    ranges = {"Beacon Range Queries: Beacon v2 GET"}  # The owner has not enabled them.
+    ranges |= {f"Beacon Bracket Queries: Beacon {kind}" for kind in ("v2 POST", "v1")}
     assert answered < {each["name"] for each in examples}
     for line_, exists in [("chr17 7577121 G A 0/1", True), ("chr17 7577121 G C 0/1", False)]:
         async with client_of({"north": owner(tmp_path, line_, assembly="GRCh38")}) as session:
@@ -227,7 +229,8 @@ async def test_the_example_requests_of_the_specification_get_the_answer_or_an_er
                     session.get(f"/g_variants{text}") if text[0] == "?" else session.post("/g_variants", data=text)
                 )
                 found = await outcome(request)
-                assert found is exists if name in answered else found.startswith("400"), (name, found)
+                status = "503" if name in ranges else "400"
+                assert found is exists if name in answered else found.startswith(status), (name, found)
 
 
 async def test_the_seven_mandatory_endpoints_lead_to_the_variants(tmp_path):
@@ -316,7 +319,7 @@ async def test_the_commands_serve_a_cohort(tmp_path):
     (cohort := tmp_path / "cohort.vcf.gz").write_bytes(gzip.compress(vcf("2 100 C A 0/1 0/1")))
     (other := tmp_path / "other.vcf").write_bytes(vcf("3 100 C A 0/1 0/1"))
     serve = ["data", "serve", str(cohort), str(other), "--cache", str(tmp_path / "cache")]
-    serve += ["--assembly", "GRCh37", "--least", "2", "--name", "north"]
+    serve += ["--assembly", "GRCh37", "--least", "2", "--ranges", "--name", "north"]
     assert main([*serve, "--url", "memory://"]) == 2  # --asker is missing.
     (tmp_path / "nats").mkdir()
     server = NatsServer(tmp_path / "nats")
@@ -332,6 +335,7 @@ async def test_the_commands_serve_a_cohort(tmp_path):
             assert url.startswith("http://127.0.0.1:")
             async with aiohttp.ClientSession(url) as session:
                 assert await get(session) is await get(session, referenceName="3") is True
+                assert await get(session, start=0, end=500) is True
             assert len(list((tmp_path / "cache").iterdir())) == 2
             assert (await end(beacon, signal.SIGTERM)).status == 0
     finally:

@@ -73,7 +73,7 @@ def test_a_cache_that_cannot_be_written_only_warns(tmp_path):
     [
         (b"##contig=<ID=2,length=101>\n" + vcf("2 100 C A 1"), "1 of the ##contig lines have a length that"),
         (vcf("2 243199373 C A 1", "2 243199374 C A 1"), "1 of the positions are beyond the end"),
-        (vcf("2 100 I D 1", "2 101 C R 1", "2 102 C <DEL>,*,C]3:5] 1/2/3"), "2 of the alleles have letters"),
+        (vcf("2 100 I D 1", "2 101 C R 1", "2 102 C <INS>,*,C]3:5] 1/2/3"), "2 of the alleles have letters"),
         (vcf("2 100 C A 0/1")[:-5], "not cut off"),
         (vcf("two 100 C A 1"), "no records for any chromosome of GRCh37"),
     ],

@@ -34,7 +34,7 @@ async def test_answers_are_added_up_over_owners_with_clamping_and_without_empty_
         assert await values(Count()) == {"count": 6}
         assert await values(Count(where=["stage >= 2", "Sex != f"])) == {"count": 2}
         assert await values(Count(where="age == 34")) == {"count": 1}
-        assert await values(Count(where=["age > 100"])) == {"count": 0}
+        assert await values(Count(where=["age = 100"])) == {"count": 1}
         assert await values(Count(where=["age < 61.5"])) == {"count": 3}
         assert await values(Sum("age")) == {"sum": 262}
         assert await values(Mean("age")) == {"mean": pytest.approx(52.4)}

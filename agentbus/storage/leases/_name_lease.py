@@ -36,8 +36,8 @@ class NameLease:
         self._rival = ""
 
     @asynccontextmanager
-    async def held(self, ctx: Context) -> AsyncGenerator[None]:
-        """Wait for the lease, and release it at the end.
+    async def held(self, ctx: Context) -> AsyncGenerator[Bucket | None]:
+        """Wait for the lease, and release it at the end. Yield its bucket, or None if the broker has no storage.
 
         Raises:
             ConfigurationError: Another owner has the name.
@@ -48,15 +48,18 @@ class NameLease:
         bucket = await _open_bucket(ctx)
         self._needed = bucket is not None
         if bucket is None:
-            ctx.log.warning("the broker has no storage, so a second owner of this name cannot be kept from starting")
-            yield
+            ctx.log.warning(
+                "the broker has no storage, so a second owner of this name cannot be kept from starting, and an older "
+                "copy of the folder would renew the budget"
+            )
+            yield None
             return
         # A holder would take the lease at once from an earlier holder of the same name, so each has its own name.
         me = Holder(name=f"{ctx.node}/{ctx.me}/{secrets.token_hex(8)}", epoch=ctx.epoch, node=ctx.node)
         election = self._election = LeaderElection(ctx, bucket, _key(ctx), me, ended_by=None)
         try:
             await self._wait(election, ctx)
-            yield
+            yield bucket
         finally:
             self._election = None
             try:

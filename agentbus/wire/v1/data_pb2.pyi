@@ -26,7 +26,7 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "program_features")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "ranges", "program_features")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,7 @@ class DataOffer(_message.Message):
     PROGRAMS_FIELD_NUMBER: _ClassVar[int]
     ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
     ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FEATURES_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
@@ -44,8 +45,9 @@ class DataOffer(_message.Message):
     programs: bool
     assembly: str
     rows_per_person: int
+    ranges: bool
     program_features: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., program_features: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., ranges: bool = ..., program_features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AskStatistic(_message.Message):
     __slots__ = ("kind", "column", "step", "where", "millionths", "columns", "rows_per_person")
@@ -123,14 +125,42 @@ class AskAllele(_message.Message):
     alternate: str
     def __init__(self, assembly: _Optional[str] = ..., chromosome: _Optional[str] = ..., start: _Optional[int] = ..., reference: _Optional[str] = ..., alternate: _Optional[str] = ...) -> None: ...
 
+class AskRange(_message.Message):
+    __slots__ = ("assembly", "chromosome", "start_from", "start_below", "end_from", "end_below", "reference", "alternate", "variant_type", "min_length", "max_length")
+    ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
+    CHROMOSOME_FIELD_NUMBER: _ClassVar[int]
+    START_FROM_FIELD_NUMBER: _ClassVar[int]
+    START_BELOW_FIELD_NUMBER: _ClassVar[int]
+    END_FROM_FIELD_NUMBER: _ClassVar[int]
+    END_BELOW_FIELD_NUMBER: _ClassVar[int]
+    REFERENCE_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    VARIANT_TYPE_FIELD_NUMBER: _ClassVar[int]
+    MIN_LENGTH_FIELD_NUMBER: _ClassVar[int]
+    MAX_LENGTH_FIELD_NUMBER: _ClassVar[int]
+    assembly: str
+    chromosome: str
+    start_from: int
+    start_below: int
+    end_from: int
+    end_below: int
+    reference: str
+    alternate: str
+    variant_type: str
+    min_length: int
+    max_length: int
+    def __init__(self, assembly: _Optional[str] = ..., chromosome: _Optional[str] = ..., start_from: _Optional[int] = ..., start_below: _Optional[int] = ..., end_from: _Optional[int] = ..., end_below: _Optional[int] = ..., reference: _Optional[str] = ..., alternate: _Optional[str] = ..., variant_type: _Optional[str] = ..., min_length: _Optional[int] = ..., max_length: _Optional[int] = ...) -> None: ...
+
 class AlleleAnswer(_message.Message):
-    __slots__ = ("exists", "other_assembly", "unknown_chromosome", "checked")
+    __slots__ = ("exists", "other_assembly", "unknown_chromosome", "checked", "separate_bases")
     EXISTS_FIELD_NUMBER: _ClassVar[int]
     OTHER_ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
     UNKNOWN_CHROMOSOME_FIELD_NUMBER: _ClassVar[int]
     CHECKED_FIELD_NUMBER: _ClassVar[int]
+    SEPARATE_BASES_FIELD_NUMBER: _ClassVar[int]
     exists: bool
     other_assembly: str
     unknown_chromosome: bool
     checked: bool
-    def __init__(self, exists: bool = ..., other_assembly: _Optional[str] = ..., unknown_chromosome: bool = ..., checked: bool = ...) -> None: ...
+    separate_bases: bool
+    def __init__(self, exists: bool = ..., other_assembly: _Optional[str] = ..., unknown_chromosome: bool = ..., checked: bool = ..., separate_bases: bool = ...) -> None: ...

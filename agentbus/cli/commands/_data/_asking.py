@@ -67,7 +67,7 @@ async def _ls(arguments: Namespace) -> None:
 
 def _offer_as_json(owner: str, offer: DataOffer) -> dict[str, Any]:
     if offer.kind == "cohort":
-        return {"name": owner, "kind": offer.kind, "assembly": offer.assembly}
+        return {"name": owner, "kind": offer.kind, "assembly": offer.assembly, "ranges": offer.ranges}
     if offer.kind != "table":
         return {"name": owner, "kind": offer.kind, "most": offer.budget, "left": offer.left}
     columns = {
@@ -83,7 +83,7 @@ def _offer_as_json(owner: str, offer: DataOffer) -> dict[str, Any]:
 
 def _offer_as_cells(offer: DataOffer) -> list[str]:
     if offer.kind == "cohort":
-        return ["", "", f"alleles of {offer.assembly}"]
+        return ["", "", f"alleles{' and ranges' if offer.ranges else ''} of {offer.assembly}"]
     if offer.kind != "table":
         return [f"{offer.left} of {offer.budget} entries" if offer.budget else "", "", ""]
     rows = f"; up to {offer.rows_per_person} rows per person" if offer.rows_per_person > 1 else ""

@@ -60,6 +60,9 @@ def _answer(record: Record) -> str:
 
 def _cells(record: Record) -> list[str]:
     kind = record["kind"]
+    if record.get("lost"):
+        cost = [epsilon_text(record["millionths"]), ""] if kind == "statistic" else ["", f"{record['entries']} entries"]
+        return ["(missing from this folder, but counted on the broker)", *cost]
     if kind == "statistic":
         return [record["question"], epsilon_text(record["millionths"]), _answer(record)]
     if kind in ("repeat", "refusal"):

@@ -18,7 +18,19 @@ from ..._error_output import UsageError
 from ..._output import record
 from ._check import VCF_ENDINGS, add_format, format_of, terms_of
 
-_OPTIONS = ("terms", "column", "asker", "most", "folder", "new", "assembly", "least", "cache", *FORMAT_SETTINGS)
+_OPTIONS = (
+    "terms",
+    "column",
+    "asker",
+    "most",
+    "folder",
+    "new",
+    "assembly",
+    "least",
+    "ranges",
+    "cache",
+    *FORMAT_SETTINGS,
+)
 """The options that apply to only some kinds of data."""
 
 
@@ -49,6 +61,12 @@ def _configure(parser: ArgumentParser) -> None:
         type=count,
         metavar="N",
         help=f"for a VCF file: report that an allele is present only if at least N samples carry it (default: {LEAST})",
+    )
+    parser.add_argument(
+        "--ranges",
+        action="store_true",
+        help="for a VCF file: also answer range and bracket queries, with which an asker can list all alleles that "
+        "have enough carriers",
     )
     parser.add_argument(
         "--cache",
@@ -85,10 +103,14 @@ def _owner(arguments: Namespace) -> Agent:
     """Create the owner for the kind of data that the arguments describe."""
     file, *more = arguments.file
     if arguments.assembly or file.lower().endswith(VCF_ENDINGS):
-        _check_options(arguments, "a VCF file", required=("assembly", "asker"), optional=("least", "cache"))
-        least = arguments.least or LEAST
+        _check_options(arguments, "a VCF file", required=("assembly", "asker"), optional=("least", "ranges", "cache"))
         return GenomeOwner(
-            arguments.file, assembly=arguments.assembly, askers=arguments.asker, least=least, cache=arguments.cache
+            arguments.file,
+            assembly=arguments.assembly,
+            askers=arguments.asker,
+            least=arguments.least or LEAST,
+            ranges=arguments.ranges,
+            cache=arguments.cache,
         )
     if more:
         raise UsageError("a table or a list is one file. Join the files, or start an owner for each")
