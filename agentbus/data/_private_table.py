@@ -225,7 +225,7 @@ class _RowsAsPeople:
 
     def doubts(self) -> Iterator[str]:
         """Warn of a last row that may not be a person."""
-        return _footer_warning(next(filter(None, map(folded, self._last.cells)), ""), self._last.line)
+        return _footer_warning(folded(" ".join(self._last.cells)), self._last.line)
 
 
 class _People:

@@ -269,7 +269,7 @@ def _line_carriers(cells: list[str], chromosome: str, doubts: Counter[str]) -> I
 
 def _symbolic_length(info: str, index: int, position: int) -> int:
     """Return the length of the symbolic allele with this number, or 0 if the column INFO does not give it."""
-    fields = dict(entry.partition("=")[::2] for entry in info.split(";"))
+    fields = {key: value for key, _, value in (entry.partition("=") for entry in info.split(";"))}
     lengths, end = fields.get("SVLEN", "").split(","), fields.get("END", "")
     length = lengths[min(index, len(lengths)) - 1]
     own = abs(int(length)) if _INTEGER.fullmatch(length) else 0
