@@ -106,6 +106,11 @@ class Node(Speaker):
     up to a minute for an enroller, and `add` extends the enrolment. In both cases, read `name`, `peers` and `transport`
     only after the start. The variables stay in the environment, so subprocesses inherit them.
 
+    These features are not available on Windows, and need WSL: the content store, messages above the broker's size limit
+    (1 MiB by default), ``ctx.work(process=True)``, ``--workers`` above 1, ``agentbus server``, load tests at a fixed
+    rate, ``Cluster.freeze``, and the demos ``heal``, ``learn`` and ``team``. When ``run(healing=True)`` restarts a
+    program on Windows, the first process stays, with its threads and open files. ``agentbus run --heal`` avoids this.
+
     The embedded server gets a new password at each start, and its
     data stays in `AGENTBUS_HOME` until you delete it. If it hangs, the node reports this but does not restart it. A
     watchdog process stops the server when its last client has exited. On systems other than Linux, killing the watchdog
