@@ -1,8 +1,8 @@
 """Computes counts, means, extrema and quantiles across all participating nodes (the *fleet*), without a central server.
 Each node contributes values under a name, and all values with one name form a *series*. The nodes combine the values by
 gossip. In each *round*, a node sends a message, called a *push*, to a random other node. The computation restarts
-regularly, and each run is called an *epoch*. An epoch has *settled* when it has had enough rounds for its estimates to
-be used.
+regularly, and each run is called an *epoch*. The contributions are frozen for each epoch. An epoch has *settled* when
+every node's values have mixed evenly, and only then are its estimates used.
 """
 
 from __future__ import annotations

@@ -14,7 +14,22 @@ from ..wire.v1.aggregation_pb2 import (
     SeriesMass,
 )
 from ..wire.v1.aggregation_pb2 import Mass as MassMessage
-from ._model import BIN, COUNT, ROOT, SQUARES, TOTAL, WEIGHT, EpochId, Estimate, Extrema, Key, Mass, Packet, PacketKind
+from ._model import (
+    BIN,
+    CHECKSUMS,
+    COUNT,
+    ROOT,
+    SQUARES,
+    TOTAL,
+    WEIGHT,
+    EpochId,
+    Estimate,
+    Extrema,
+    Key,
+    Mass,
+    Packet,
+    PacketKind,
+)
 
 __all__ = ["Aggregate", "EstimateReply", "EstimateRequest", "decode", "encode", "encode_estimate"]
 
@@ -36,6 +51,8 @@ def encode(packet: Packet) -> Aggregate:
         starter=packet.epoch.starter,
         sequence=packet.sequence,
         ask=packet.ask,
+        frozen=packet.frozen,
+        age_s=packet.age_s,
         given=_encode_mass(packet.given),
         held=_encode_mass(packet.held),
         extrema=[Extremum(series=series, minimum=low, maximum=high) for series, (low, high) in packet.extrema.items()],
@@ -52,7 +69,7 @@ def decode(message: Aggregate) -> Packet | None:
     given, held = _decode_mass(message.given), _decode_mass(message.held)
     extrema: Extrema = {of.series: (of.minimum, of.maximum) for of in message.extrema}
     finite = all(isfinite(low) and isfinite(high) for low, high in extrema.values())
-    if given is None or held is None or not finite:
+    if given is None or held is None or not finite or not 0.0 <= message.age_s < MAX_NUMBER:
         return None
     return Packet(
         kind=kind,
@@ -64,6 +81,8 @@ def decode(message: Aggregate) -> Packet | None:
         given=given,
         held=held,
         extrema=extrema,
+        frozen=message.frozen,
+        age_s=message.age_s,
     )
 
 
@@ -76,6 +95,7 @@ def encode_estimate(node: str, name: str, estimate: Estimate | None) -> Estimate
     return EstimateReply(
         node=node,
         settled=True,
+        age_s=estimate.age_s,
         nodes=estimate.nodes,
         count=estimate.count,
         total=estimate.total,
@@ -96,6 +116,8 @@ def encode_estimate(node: str, name: str, estimate: Estimate | None) -> Estimate
 
 def _encode_mass(mass: Mapping[Key, float]) -> MassMessage:
     message = MassMessage(weight=mass.get(WEIGHT, 0.0), root=mass.get(ROOT, 0.0))
+    if CHECKSUMS[0] in mass:
+        message.checksums.extend(mass.get(key, 0.0) for key in CHECKSUMS)
     parts: dict[str, SeriesMass] = {}
     for (series, what, index), value in mass.items():
         if not series:
@@ -117,6 +139,7 @@ def _encode_mass(mass: Mapping[Key, float]) -> MassMessage:
 
 def _decode_mass(message: MassMessage) -> Mass | None:
     mass: Mass = {WEIGHT: message.weight, ROOT: message.root}
+    mass.update(zip(CHECKSUMS, message.checksums, strict=False))
     for part in message.series:
         if not part.series or len(part.bins) != len(part.masses):
             return None

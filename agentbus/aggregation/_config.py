@@ -20,20 +20,19 @@ PUSH_SUM_SHRINKS = 0.5
 class AggregationConfig:
     """The settings of an `Aggregator`. The presets `local`, `lan` and `wan` differ only in `period_s`.
 
-    `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. With 128 nodes and the default precision, an epoch settles
-    after 24 rounds. If a fifth of all packets is lost, that takes twice as long. In each round of push-pull, the
-    variance between the nodes shrinks by the factor ``1 / (2 sqrt(e)) = 0.3033``.
+    `period_s` is 0.1 s, 0.2 s and 2 s in the three presets. With 128 nodes and the default precision, an epoch settles
+    after about 24 rounds. Lost packets and slow links make it take longer. In each round of push-pull, the variance
+    between the nodes shrinks by the factor ``1 / (2 sqrt(e)) = 0.3033``.
 
     Attributes:
         mode: What happens in a round. With ``"push-pull"``, a node and a random other node both replace their partial
             results with the average of the two. With ``"push-sum"``, a node transfers half of its partial result to a
             random other node.
         period_s: Seconds between two rounds of a node.
-        precision: The relative amount by which the estimates of different nodes may still differ when an epoch has
-            settled. `settle_rounds` computes how many rounds that takes. The estimates of an epoch are used only after
-            those rounds.
-        epochs: The length of an epoch, in multiples of `settle_rounds`. Starting a new epoch discards outdated minima
-            and maxima, and any errors that faulty nodes have introduced.
+        precision: The typical relative error of each node's share in an estimate. An epoch has settled, and its
+            estimates are used, when checksums show that the exchanges have reached this precision.
+        epochs: The minimum length of an epoch, in multiples of `settle_rounds`. A new or changed contribution counts
+            from the next epoch.
         spread_rounds: Each node lengthens an epoch by a random number of rounds, up to this number, so that only a few
             nodes start the next epoch at the same time.
         repeats: The maximum number of unanswered pushes that a node sends again in one round.
@@ -42,9 +41,9 @@ class AggregationConfig:
     """
 
     mode: Literal["push-pull", "push-sum"] = "push-pull"
-    period_s: Annotated[float, Above(0)] = 0.5
+    period_s: Annotated[float, Above(0)] = 0.2
     precision: Annotated[float, Above(0), Below(1)] = 1e-5
-    epochs: Annotated[float, AtLeast(1)] = 2.0
+    epochs: Annotated[float, AtLeast(1)] = 1.5
     spread_rounds: Annotated[int, AtLeast(0), THRESHOLD, FINITE] = 8
     repeats: Annotated[int, AtLeast(1)] = 4
     max_keys: Annotated[int, AtLeast(4), THRESHOLD] = 8_192
@@ -57,7 +56,7 @@ class AggregationConfig:
             )
 
     def settle_rounds(self, members: int) -> int:
-        """Return the number of rounds until the estimates of `members` nodes differ by at most `precision`.
+        """Return the expected number of rounds until the estimates of `members` nodes differ by at most `precision`.
 
         In each round, the variance between the nodes' estimates is multiplied by a constant, `shrinks`. This constant
         is about 0.3 for push-pull, and 0.5 for push-sum. When n nodes estimate the size of the fleet, the standard
@@ -73,15 +72,15 @@ class AggregationConfig:
 
 
 def local() -> AggregationConfig:
-    """Return the settings for one machine. With 128 nodes, the estimates converge after 5 s."""
-    return AggregationConfig(period_s=0.2)
+    """Return the settings for one machine. With 128 nodes, the estimates converge after about 3 s."""
+    return AggregationConfig(period_s=0.1)
 
 
 def lan() -> AggregationConfig:
-    """Return the settings for a data centre. With 128 nodes, the estimates converge after 12 s."""
+    """Return the settings for a data centre. With 128 nodes, the estimates converge after about 5 s."""
     return AggregationConfig()
 
 
 def wan() -> AggregationConfig:
-    """Return the settings for links between continents. With 128 nodes, the estimates converge after 48 s."""
+    """Return the settings for links between continents. With 128 nodes, the estimates converge after about 50 s."""
     return AggregationConfig(period_s=2.0)

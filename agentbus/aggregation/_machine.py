@@ -3,7 +3,7 @@
 A mass is a sparse vector. It has a count, a sum, a sum of squares and bins for each series, a weight of 1 for each
 node, and a root of 1 for the node that started the epoch. An epoch is one run of the protocol, and has many rounds. The
 rounds spread the masses over the fleet until each node holds the same share of all contributions. A node then estimates
-a sum by dividing its share of that sum by its share of the root.
+a sum by scaling its share up to the weight of the whole fleet.
 
 * In push-sum, a node sends half of its mass to a random node (D. Kempe, A. Dobra, J. Gehrke, FOCS 2003, section 2).
 * In push-pull, a node and a random node average their masses (M. Jelasity, A. Montresor, O. Babaoglu, TOCS 23(3), 2005,
@@ -11,15 +11,21 @@ a sum by dividing its share of that sum by its share of the root.
 
 Transfers are recorded in accounts (`_mass_accounting`), so mass is conserved despite loss, duplication, reordering and
 churn. Each new epoch discards old extrema and errors. If two epochs start at once, the greater id wins.
+
+A mass that is still mixing says nothing about the fleet. Each node therefore freezes its contributions when it enters
+an epoch, and takes estimates only from a mass that has passed the test of `_checksums`. The starter announces an epoch
+to all nodes, so that they freeze at the same moment, and a load that moves between two nodes is counted once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from math import inf
+from math import inf, isclose
+from typing import NamedTuple
 
 from .. import _upward as upward
 from ..errors import ConfigurationError
+from ._checksums import checksums, has_mixed
 from ._config import AggregationConfig
 from ._mass_accounting import MassAccounts, PeerAccount
 from ._model import (
@@ -36,6 +42,8 @@ from ._model import (
     Event,
     Extrema,
     Key,
+    Left,
+    Lost,
     Mass,
     Packet,
     PacketKind,
@@ -44,6 +52,24 @@ from ._model import (
     series,
 )
 from ._quantile_sketch import Summary, bins_of
+
+LOST_S = 300.0
+"""How long a group that has lost half of the fleet assumes that it is cut off. A single node always assumes that."""
+MAX_EPOCHS = 4
+"""An epoch is abandoned if it has not settled after this many times the usual number of exchanges."""
+REPLY_ROUNDS = 4
+"""How many rounds a node waits for a reply before it offers the same mass to another node."""
+
+
+class SettledEpoch(NamedTuple):
+    """A mass that has mixed among `nodes` nodes, and the time at which its epoch started."""
+
+    epoch: EpochId
+    rounds: int
+    started: float
+    nodes: int
+    mass: Mass
+    extrema: Extrema
 
 
 class Aggregation:
@@ -79,11 +105,19 @@ class Aggregation:
         self._extrema: Extrema = {}
         self._asked: dict[str, int] = {}  # The number of each unanswered push, by recipient.
         self._struck: set[str] = set()
+        self._size = 0  # The number of components in `_parts`.
         self._number = 0
         self._limit = 0
-        self._before: tuple[EpochId, int, Mass, Extrema] | None = None
+        self._agreed: SettledEpoch | None = None
+        self._expected = checksums({name: life})
+        self._lost: dict[str, float] = {}  # When each node vanished, since the last agreement.
+        self._outdated: set[str] = set()
+        self._now = self._started = now
         self._at = now + rng.random() * config.period_s
-        self._ledger.contribute({WEIGHT: 1.0}, {})
+        self._discovery_rounds = config.settle_rounds(1)  # A new node may not know the other members yet.
+        self._exchanges = self._answered_round = 0
+        self._awaited = ("", 0)  # The recipient and the round of the latest push.
+        self._abandoned = False
         self.rounds = 0
         self.epoch = EpochId(0, "")
         self._enter(EpochId(1, name))
@@ -97,7 +131,7 @@ class Aggregation:
 
     @property
     def own(self) -> Mapping[Key, float]:
-        """The mass that this node contributes."""
+        """The mass that this node contributes to the current epoch."""
         return self._ledger.own
 
     @property
@@ -115,7 +149,8 @@ class Aggregation:
             return []
         period_s = self.config.period_s
         self._at = max(self._at + period_s, now + 0.5 * period_s)
-        return self.step()
+        self._now = max(self._now, now)
+        return self._round()
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """Handle an event, and return the effects.
@@ -123,11 +158,17 @@ class Aggregation:
         Raises:
             ConfigurationError: A contribution would exceed `max_keys`.
         """
-        del now  # nothing here depends on it
+        self._now = max(self._now, now)
         if isinstance(event, Packet):
-            return self._hear(event)
+            effects = self._hear(event)
+            self._settle()
+            return effects
         if isinstance(event, Peers):
             self._meet(event.lives)
+        elif isinstance(event, Lost):
+            self._lost[event.name] = self._now
+        elif isinstance(event, Left):
+            self._lost.pop(event.name, None)
         elif isinstance(event, Contribute):
             self._contribute(event.name, event.summary)
         else:
@@ -137,17 +178,25 @@ class Aggregation:
 
     def step(self) -> list[Effect]:
         """Run one round, even if none is due. The node repeats its unanswered pushes, and pushes to a random node."""
-        starter = self.epoch.starter
-        rootless = self.settled and starter != self.name and starter not in self._peers
-        if self.rounds >= self._limit or rootless:
-            self._enter(EpochId(self.epoch.number + 1, self.name))
-        self.rounds += 1
-        waiting = list(self._asked)[: self.config.repeats]
+        self._now += self.config.period_s
+        return self._round()
+
+    def _round(self) -> list[Effect]:
         out: list[Effect] = []
+        if self._is_over():
+            self._enter(EpochId(self.epoch.number + 1, self.name))
+            out += [self._reply(other, 0) for other in self._order]
+        self.rounds += 1
+        self._discovery_rounds -= 1
+        self._settle()
+        waiting = list(self._asked)[: self.config.repeats]
         for other in waiting:
             self._asked[other] = self._asked.pop(other)  # Move this push to the end of the queue.
             out.append(self._push(other, self._asked[other]))
-        if self._order:
+        # On a slow link, several nodes would each take half of the same mass, and the masses would oscillate.
+        awaited, since = self._awaited
+        busy = self.config.mode == "push-pull" and awaited in self._asked and self.rounds - since < REPLY_ROUNDS
+        if self._order and not busy:
             other = self._order[int(self._rng.random() * len(self._order))]
             if other not in waiting:
                 if self.config.mode == "push-sum":
@@ -155,6 +204,7 @@ class Aggregation:
                     self._ledger.give(self._ledger.link(other), gift)
                 self._number += 1
                 self._asked[other] = self._number
+                self._awaited = (other, self.rounds)
                 out.append(self._push(other, self._number))
         return out
 
@@ -162,50 +212,87 @@ class Aggregation:
 
     @property
     def settled(self) -> bool:
-        """Whether the current epoch has had enough rounds for its estimates to be used."""
-        return self.rounds >= self.config.settle_rounds(len(self._peers) + 1)
+        """Whether the current epoch has mixed, so that its estimates are used."""
+        return self._agreed is not None and self._agreed.epoch == self.epoch
+
+    @property
+    def obstacle(self) -> str:
+        """Why this node cannot get a new estimate, or an empty string if no reason is known."""
+        if self._outdated:
+            return "a node runs an earlier release, which does not freeze its contributions. Upgrade all nodes"
+        lost = sum(not self._peers or self._now - since < LOST_S for since in self._lost.values())
+        if lost > len(self._peers):
+            return "at least half of the nodes are unreachable. Restart them, or repair the network"
+        return ""
 
     def names(self) -> list[str]:
         """Return the names of the series that have an estimate."""
-        _, _, mass, _ = self._believed()
-        return sorted({key[0].rpartition("|")[0] for key in mass if key[0]})
+        names = {key.rpartition("|")[0] for key in self._agreed.extrema} if self._agreed else ()
+        return sorted(filter(self.estimate, names))
 
-    def estimate(self, name: str) -> Estimate | None:
-        """Return the estimate for the series `name`.
+    def estimate(self, name: str, now: float | None = None) -> Estimate | None:
+        """Return the estimate for the series `name` from the last epoch that has settled.
 
-        The estimate comes from the current epoch if that epoch has settled, and otherwise from the previous epoch. The
-        result is None if neither epoch has an estimate. It is also None while the mass of a node that has left is being
-        removed.
+        The result is None if no epoch has settled, or if that epoch has no values for the series. The estimate's age
+        is measured at `now`, which defaults to the time of the latest event.
         """
-        epoch, rounds, mass, extrema = self._believed()
-        found = [key[0] for key in mass if key[1] == COUNT and key[0].rpartition("|")[0] == name]
-        weight, root = mass.get(WEIGHT, 0.0), mass.get(ROOT, 0.0)
-        if not found or weight <= 0.0 or root <= 1e-9:
+        if self._agreed is None:
             return None
-        best = max(found, key=lambda key: (mass[key, COUNT, 0], key))
-        if mass[best, COUNT, 0] <= 1e-9 * weight:
+        epoch, rounds, started, nodes, mass, extrema = self._agreed
+        found = [(mass.get((key, COUNT, 0), 0.0), key) for key in extrema if key.rpartition("|")[0] == name]
+        share, best = max(found, default=(0.0, ""))
+        count = share * nodes / mass[WEIGHT]
+        if count < 0.5:  # A node that has left during the epoch leaves a trace of its series.
             return None
-        summary = _summary(best, mass, extrema, 1.0 / root)
-        return Estimate(nodes=weight / root, summary=summary, epoch=epoch, rounds=rounds)
-
-    def _believed(self) -> tuple[EpochId, int, Mass, Extrema]:
-        if self.settled:
-            return self.epoch, self.rounds, self._ledger.held, self._extrema
-        return self._before or (self.epoch, self.rounds, {}, {})
+        if isclose(count, round(count), rel_tol=10 * self.config.precision):
+            count = float(round(count))
+        summary = _summary(best, mass, extrema, count)
+        age_s = (self._now if now is None else now) - started
+        return Estimate(nodes=float(nodes), summary=summary, epoch=epoch, rounds=rounds, age_s=age_s)
 
     # -- epochs ----------------------------------------------------------------------------------------------------
 
-    def _enter(self, epoch: EpochId) -> None:
-        if self.settled and self.epoch.number:
-            self._before = (self.epoch, self.rounds, dict(self._ledger.held), dict(self._extrema))
-        was, begins = self.epoch.starter == self.name, epoch.starter == self.name
-        self._ledger.contribute({ROOT: 1.0} if begins else {}, {ROOT: 1.0} if was else {})
+    def _settle(self) -> None:
+        """Take the estimates from the current mass if it has mixed."""
+        held, nodes = self._ledger.held, len(self._peers) + 1
+        if self._discovery_rounds > 0 or self._abandoned or self.obstacle:
+            return
+        if has_mixed(held, self._expected, self.config.precision):
+            if not self.settled:  # The other nodes need a few more rounds.
+                self._limit = max(self._limit, self.rounds + max(self.rounds // 4, 10))
+            self._agreed = SettledEpoch(self.epoch, self.rounds, self._started, nodes, dict(held), dict(self._extrema))
+            self._lost.clear()
+
+    def _is_over(self) -> bool:
+        if self._abandoned:
+            return True
+        if self.settled:
+            return self.rounds >= self._limit
+        starter = self.epoch.starter
+        if starter != self.name and starter not in self._peers:
+            return self.rounds >= self.config.settle_rounds(len(self._peers) + 1)
+        # Without replies, the frozen values only get older.
+        return self._exchanges >= MAX_EPOCHS * self._limit or self.rounds - self._answered_round >= self._limit
+
+    def _freeze(self) -> None:
+        own = checksums({self.name: self.life})
+        if self.epoch.starter == self.name:
+            own[ROOT] = 1.0
+        for _, part, _ in self._parts.values():
+            own.update(part)
+        self._ledger.own.clear()
+        self._ledger.contribute(own, {})
         self._ledger.restart()
         self._extrema = {key: bounds for key, part, bounds in self._parts.values() if part}
+
+    def _enter(self, epoch: EpochId, age_s: float = 0.0) -> None:
         self._asked.clear()
         self._struck.clear()
         self.epoch = epoch
-        self.rounds = 0
+        self._freeze()
+        self._started = self._now - age_s
+        self._abandoned = False
+        self.rounds = self._exchanges = self._answered_round = 0
         spread = int(self._rng.random() * (self.config.spread_rounds + 1))
         self._limit = self.config.epoch_rounds(len(self._peers) + 1) + spread
 
@@ -213,9 +300,13 @@ class Aggregation:
 
     def _meet(self, lives: Mapping[str, int]) -> None:
         lives = {name: lives[name] for name in sorted(lives) if name != self.name}
-        starter = self.epoch.starter
-        if starter in self._peers and starter not in lives:  # The root mass has left with the starter.
-            self._enter(EpochId(self.epoch.number + 1, self.name))
+        gone = {name for name, life in self._peers.items() if lives.get(name) != life}
+        # The root leaves with the starter, and the checksums do not cover transfers with an earlier release.
+        if self.epoch.starter in gone or gone & self._outdated & self._ledger.links.keys():
+            self._abandoned = True
+        self._outdated -= gone
+        self._lost = {name: since for name, since in self._lost.items() if name not in lives}
+        self._expected = checksums({**lives, self.name: self.life})
         for name in self._peers.keys() - lives.keys():
             self._asked.pop(name, None)
             if self._ledger.strike(name):
@@ -236,12 +327,14 @@ class Aggregation:
         life = self._peers.get(packet.source)
         if life is None or packet.life < life:
             return []
+        if not packet.frozen:
+            self._outdated.add(packet.source)
         # Step 1: agree on the epoch, because the masses of two epochs must not mix. The reply to a push from an older
         # epoch announces the current epoch.
         if packet.epoch != self.epoch:
             if packet.epoch < self.epoch:
                 return [self._reply(packet.source, 0)] if packet.kind is PacketKind.PUSH else []
-            self._enter(packet.epoch)
+            self._enter(packet.epoch, packet.age_s)
         # Step 2: take the transferred mass. A packet carries the running total, so loss and duplication do no harm.
         link = self._ledger.link(packet.source)
         self._ledger.take(link, packet.given, packet.life, packet.sequence)
@@ -251,6 +344,8 @@ class Aggregation:
         if packet.kind is PacketKind.REPLY:
             if self._asked.get(packet.source) == packet.ask:
                 del self._asked[packet.source]
+                self._exchanges += 1
+                self._answered_round = self.rounds
             return []
         # Step 3: answer a push. A repeated push is averaged only once.
         if (packet.life, packet.ask) > link.asked:
@@ -286,6 +381,7 @@ class Aggregation:
             given={} if link is None else dict(link.given),
             held=held,
             extrema=dict(self._extrema),
+            age_s=self._now - self._started,
         )
         return Send(to, packet)
 
@@ -298,24 +394,23 @@ class Aggregation:
             part = {(key, COUNT, 0): summary.count, (key, TOTAL, 0): summary.total, (key, SQUARES, 0): summary.squares}
             part.update({(key, BIN, index): mass for index, mass in summary.masses.items()})
         _, before, _ = self._parts.get(name, ("", {}, (inf, -inf)))
-        size = len(self._ledger.own) - len(before) + len(part)
+        size = self._size - len(before) + len(part)
         if size > self.config.max_keys:
             raise ConfigurationError(
                 f"aggregation: {name!r} would give this node {size} values, but only {self.config.max_keys} are"
                 " allowed. Use "
                 "wider bins or fewer series, or raise max_keys"
             )
-        self._ledger.contribute(part, before)
-        bounds = (summary.minimum, summary.maximum)
-        self._parts[name] = (key, part, bounds)
-        if summary.count:
-            least, greatest = self._extrema.get(key, (inf, -inf))
-            self._extrema[key] = (min(bounds[0], least), max(bounds[1], greatest))
+        self._size = size
+        self._parts[name] = (key, part, (summary.minimum, summary.maximum))
+        if not self.rounds and not self._ledger.links:  # No other node has seen this node's mass yet.
+            self._freeze()
 
 
-def _summary(key: str, mass: Mass, extrema: Extrema, factor: float) -> Summary:
+def _summary(key: str, mass: Mass, extrema: Extrema, count: float) -> Summary:
     summary = Summary(bins=bins_of(key.rpartition("|")[2]))
-    summary.count = factor * mass[key, COUNT, 0]
+    summary.count = count
+    factor = count / mass[key, COUNT, 0]
     summary.total = factor * mass.get((key, TOTAL, 0), 0.0)
     summary.squares = factor * mass.get((key, SQUARES, 0), 0.0)
     summary.minimum, summary.maximum = extrema.get(key, (inf, -inf))

@@ -21,6 +21,8 @@ WEIGHT: Key = ("", "weight", 0)
 """Each node contributes 1, so the weight shows how much of the fleet a mass represents."""
 ROOT: Key = ("", "root", 0)
 """The node that started the epoch contributes 1. Dividing a share by the share of the root gives a sum."""
+CHECKSUMS: tuple[Key, ...] = tuple(("", "checksum", index) for index in range(4))
+"""The components that show whether an epoch has mixed. See `_checksums`."""
 
 
 def series(name: str, tag: str) -> str:
@@ -56,6 +58,8 @@ class Packet:
         given: The net total that the sender has transferred to the receiver in this epoch.
         held: The sender's whole mass. It is set only in a push of push-pull.
         extrema: The extrema that the sender knows.
+        frozen: Whether the sender freezes its contributions for each epoch. Earlier releases do not.
+        age_s: Seconds since the epoch started.
     """
 
     kind: PacketKind
@@ -67,6 +71,8 @@ class Packet:
     given: Mapping[Key, float]
     held: Mapping[Key, float]
     extrema: Mapping[str, tuple[float, float]]
+    frozen: bool = True
+    age_s: float = 0.0
 
 
 class Send(NamedTuple):
@@ -98,7 +104,19 @@ class Peers(NamedTuple):
     lives: Mapping[str, int]
 
 
-Event = Packet | Contribute | Withdraw | Peers
+class Lost(NamedTuple):
+    """Event: a node has vanished from the member list. It may be dead, or this node may be cut off from it."""
+
+    name: str
+
+
+class Left(NamedTuple):
+    """Event: a node has stopped gracefully, so it is not `Lost`."""
+
+    name: str
+
+
+Event = Packet | Contribute | Withdraw | Peers | Lost | Left
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,12 +128,15 @@ class Estimate:
         summary: The summary of the values of all nodes.
         epoch: The id of the epoch (one run of the computation) that produced the estimate.
         rounds: The number of rounds that this node has made in that epoch.
+        age_s: Seconds from the start of that epoch, when the values were taken, until `estimate` was called. The age
+            keeps growing while the nodes cannot agree on a newer estimate.
     """
 
     nodes: float
     summary: Summary
     epoch: EpochId
     rounds: int
+    age_s: float = 0.0
 
     @property
     def count(self) -> float:
@@ -130,7 +151,7 @@ class Estimate:
     @property
     def mean(self) -> float:
         """The mean of the values."""
-        return self.summary.mean
+        return min(max(self.summary.mean, self.minimum), self.maximum)
 
     @property
     def variance(self) -> float:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from math import isfinite
 from typing import ClassVar
 
-from .._lowlevel import is_from_node
+from .._lowlevel import is_from_node, is_from_own_node
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, rpc
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
+from ..faults import PEER_EVENT_KIND_LEFT, PeerEvent
 from ._codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate
 from ._config import AggregationConfig, lan
 from ._machine import Aggregation
-from ._model import Contribute, Effect, Estimate, Peers, Withdraw
+from ._model import Contribute, Effect, Estimate, Left, Lost, Peers, Withdraw
 from ._quantile_sketch import Summary
 
 PATIENCE_S = 0.1
@@ -51,11 +53,14 @@ class Aggregator(Agent):
         self._early: dict[str, Contribute] = {}
         self._ctx: Context | None = None
         self._lives: dict[str, int] = {}
+        self._obstacle = ""
 
     # -- what this node's other agents call ------------------------------------------------------------------------
 
     def contribute(self, name: str, value: float | Summary) -> None:
         """Set or replace this node's contribution to the series `name`. `value` is one number or a `Summary`.
+
+        The value counts from the next epoch.
 
         Args:
             name: Any non-empty string without ``|``.
@@ -64,18 +69,20 @@ class Aggregator(Agent):
 
         Raises:
             ConfigurationError: The node's contributions would exceed `max_keys`.
-            ValueError: The name contains ``|``, or the number is not finite.
+            ValueError: The name contains ``|``, or the number or its square is not finite.
         """
         if "|" in name or not name:
             raise ValueError(f"aggregation: the name {name!r} is not valid. Use a non-empty string without '|'")
         part = Contribute(name, value if isinstance(value, Summary) else Summary([value]))
+        if not isfinite(part.summary.squares):
+            raise ValueError(f"aggregation: a value of {name!r} is too large. Use magnitudes below 1e150")
         if self._machine is None:
             self._early[name] = part
         else:
             self._machine.handle(part, 0.0)
 
     def withdraw(self, name: str) -> None:
-        """Remove this node's contribution from the series `name`."""
+        """Remove this node's contribution from the series `name`, starting with the next epoch."""
         self._early.pop(name, None)
         if self._machine is not None:
             self._machine.handle(Withdraw(name), 0.0)
@@ -83,9 +90,21 @@ class Aggregator(Agent):
     def estimate(self, name: str) -> Estimate | None:
         """Return this node's estimate of the values that the whole fleet has contributed to the series `name`.
 
-        The result is None until the first epoch has settled, which takes `AggregationConfig.settle_rounds` rounds.
+        The estimate comes from the last epoch that has settled, and is None until then. A node that is cut off keeps
+        its last estimate, so check `Estimate.age_s` if you need a recent one.
         """
-        return None if self._machine is None else self._machine.estimate(name)
+        return None if self._machine is None or self._ctx is None else self._machine.estimate(name, self._ctx.now())
+
+    def quantile(self, name: str, q: float) -> float | None:
+        """Return the `q` quantile of the series `name`, or None while there is no estimate.
+
+        ``Detection(thresholds=aggregator)`` calls this method. Contribute the scores as a `Summary` with bins.
+
+        Raises:
+            ConfigurationError: The series has no bins, or `q` is not from 0 to 1.
+        """
+        estimate = self.estimate(name)
+        return None if estimate is None else estimate.quantile(q)
 
     # -- behaviors -------------------------------------------------------------------------------------------------
 
@@ -108,6 +127,16 @@ class Aggregator(Agent):
         if machine.next_deadline() <= ctx.now():
             self._look_around(machine, ctx)
             await self._send(machine.tick(ctx.now()), ctx)
+            if (obstacle := machine.obstacle) and obstacle != self._obstacle:
+                ctx.log.warning("the estimates are not updated", why=obstacle)
+            self._obstacle = obstacle
+
+    @on(PeerEvent, topic="{node}")
+    async def note_departure(self, event: PeerEvent, ctx: Context) -> None:
+        """Stop waiting for a node that has stopped gracefully."""
+        if event.kind == PEER_EVENT_KIND_LEFT and self._machine is not None and is_from_own_node(ctx):
+            self._look_around(self._machine, ctx)
+            self._machine.handle(Left(event.node), ctx.now())
 
     @on(Aggregate, topic="{node}", mailbox=1_024, overflow="drop_oldest")
     async def hear(self, message: Aggregate, ctx: Context) -> None:
@@ -134,6 +163,8 @@ class Aggregator(Agent):
             if peer.id.name == ctx.me and peer.node != ctx.node:
                 lives[peer.node] = max(peer.id.epoch, lives.get(peer.node, 0))
         if lives != self._lives:
+            for name in self._lives.keys() - {peer.node for peer in ctx.peers.alive()}:
+                machine.handle(Lost(name), ctx.now())
             self._lives = lives
             machine.handle(Peers(lives), ctx.now())
 

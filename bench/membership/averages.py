@@ -7,7 +7,7 @@ from random import Random
 from statistics import fmean, pvariance
 
 from agentbus.aggregation import AggregationConfig, Rounds, Summary
-from agentbus.aggregation._model import COUNT, TOTAL, Contribute, Key
+from agentbus.aggregation._model import COUNT, TOTAL, Contribute, Key, Packet, PacketKind
 
 from .figure import Asked, Figure, Line
 
@@ -19,15 +19,27 @@ THEORY = 0.3033
 
 
 def fleet(mode: str, order: str, nodes: int, seed: int) -> Rounds:
-    """Create nodes that share one epoch. From the next round on, each contributes a number between 0 and 1."""
+    """Create nodes that share one epoch. Each holds its own number between 0 and 1."""
     config = AggregationConfig(mode=mode, epochs=100.0)  # type: ignore[arg-type]
     rounds = Rounds(config, seed=seed, order=order)  # type: ignore[arg-type]
     rounds.join(*(f"n{number}" for number in range(nodes)))
-    while len({machine.epoch for machine in rounds.machines.values()}) > 1:
-        rounds.run()
     chance = Random(seed)
+    for name in rounds.machines:
+        rounds.contribute(name, "x", chance.random())
+    starter = rounds.machines[max(rounds.machines)]
+    announcement = Packet(
+        kind=PacketKind.REPLY,
+        source=starter.name,
+        life=starter.life,
+        epoch=starter.epoch,
+        sequence=0,
+        ask=0,
+        given={},
+        held={},
+        extrema={},
+    )
     for machine in rounds.machines.values():
-        machine.handle(Contribute("x", Summary([chance.random()])), 0.0)
+        machine.handle(announcement, 0.0)
     return rounds
 
 

@@ -145,7 +145,8 @@ def test_a_ledger_that_forgets_a_gift_is_found_out(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(MassAccounts, "give", forget)
     chaos = Chaos("push-sum")
-    chaos.settle()
+    with pytest.raises(AssertionError, match="does not settle"):
+        chaos.settle()
     machines = chaos.machines.values()
     assert not same(added(machine.held for machine in machines), added(machine.own for machine in machines))
 

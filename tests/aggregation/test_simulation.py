@@ -46,12 +46,11 @@ def test_every_node_knows_count_sum_mean_variance_and_extrema(mode: str, loss: f
 def test_the_variance_shrinks_as_jelasity_says() -> None:
     rounds = Rounds(LONG, seed=1)
     fleet(1_000, rounds)
-    rounds.run(8)  # until all take part in one epoch
-    for number, machine in enumerate(rounds.machines.values()):
-        machine.handle(Contribute("y", Summary([float(number % 2)])), 0.0)
+    while len({machine.epoch for machine in rounds.machines.values()}) > 1:
+        rounds.run()
 
     def variance() -> float:
-        return pvariance([machine.held["y|", "s", 0] for machine in rounds.machines.values()])
+        return pvariance([machine.held["x|", "s", 0] for machine in rounds.machines.values()])
 
     rounds.run(1)
     before = variance()
@@ -117,7 +116,7 @@ def test_an_epoch_forgets_extrema_that_are_gone() -> None:
     rounds = Rounds(AggregationConfig(precision=1e-2), seed=8)
     fleet(20, rounds)
     rounds.contribute("n3", "x", 1_000.0)
-    rounds.run(15)
+    rounds.run(20)
     found = rounds.estimate("n7", "x")
     assert found is not None
     assert found.maximum == 1_000.0
@@ -128,12 +127,12 @@ def test_an_epoch_forgets_extrema_that_are_gone() -> None:
     assert found.maximum < 1_000.0
 
 
-def test_a_changed_value_counts_within_the_epoch() -> None:
-    rounds = Rounds(LONG, seed=9)
+def test_a_changed_value_counts_from_the_next_epoch() -> None:
+    rounds = Rounds(seed=9)
     values = fleet(20, rounds)
     rounds.run(30)
     rounds.contribute("n3", "x", values[3] + 100.0)
-    rounds.run(30)
+    rounds.run(60)
     found = rounds.estimate("n11", "x")
     assert found is not None
     assert found.mean == pytest.approx(fmean(values) + 5.0, rel=1e-3)
@@ -172,7 +171,7 @@ def test_too_many_numbers_are_refused_with_the_remedy() -> None:
     summary = Summary([number / 10 for number in range(10)], bins=Absolute(0.1))
     with pytest.raises(ConfigurationError, match="wider bins"):
         machine.handle(Contribute("x", summary), 0.0)
-    assert machine.held == {WEIGHT: 1.0, ("", "root", 0): 1.0}
+    assert not any(series for series, _, _ in machine.held)
 
 
 def test_wrong_knobs_are_refused() -> None:

@@ -47,13 +47,15 @@ ACCEPTED = {
     "ea65d06c": set(),
     "abe12dce": set(),
 }
-# The upgrade guide describes these defaults: storage calls outlast an election, and clusters replicate new streams.
+# The upgrade guide describes these defaults: storage calls outlast an election, clusters replicate new streams, and
+# aggregates follow changing values.
 NEW_DEFAULTS = re.compile(
     r".*(Transport\.(ensure_stream|store|store_all|last|after|subjects|purge|follow|consume)|Bucket\.open|Journal)"
     r" timeout_s: default 5\.0 became 30\.0"
     r"|.*EscrowClient timeout_s: default 15\.0 became 30\.0"
     r"|.*LedgerConfig append_s: default 10\.0 became 30\.0"
     r"|.* replicas: default 1\.0 became 3\.0"
+    r"|.*AggregationConfig (period_s: default 0\.5 became 0\.2|epochs: default 2\.0 became 1\.5)"
 )
 
 

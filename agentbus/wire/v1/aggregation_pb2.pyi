@@ -32,14 +32,16 @@ class SeriesMass(_message.Message):
     def __init__(self, series: _Optional[str] = ..., count: _Optional[float] = ..., total: _Optional[float] = ..., squares: _Optional[float] = ..., bins: _Optional[_Iterable[int]] = ..., masses: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class Mass(_message.Message):
-    __slots__ = ("weight", "root", "series")
+    __slots__ = ("weight", "root", "series", "checksums")
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     ROOT_FIELD_NUMBER: _ClassVar[int]
     SERIES_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUMS_FIELD_NUMBER: _ClassVar[int]
     weight: float
     root: float
     series: _containers.RepeatedCompositeFieldContainer[SeriesMass]
-    def __init__(self, weight: _Optional[float] = ..., root: _Optional[float] = ..., series: _Optional[_Iterable[_Union[SeriesMass, _Mapping]]] = ...) -> None: ...
+    checksums: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, weight: _Optional[float] = ..., root: _Optional[float] = ..., series: _Optional[_Iterable[_Union[SeriesMass, _Mapping]]] = ..., checksums: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class Extremum(_message.Message):
     __slots__ = ("series", "minimum", "maximum")
@@ -52,7 +54,7 @@ class Extremum(_message.Message):
     def __init__(self, series: _Optional[str] = ..., minimum: _Optional[float] = ..., maximum: _Optional[float] = ...) -> None: ...
 
 class Aggregate(_message.Message):
-    __slots__ = ("version", "kind", "source", "life", "epoch", "starter", "sequence", "ask", "given", "held", "extrema")
+    __slots__ = ("version", "kind", "source", "life", "epoch", "starter", "sequence", "ask", "given", "held", "extrema", "frozen", "age_s")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
@@ -64,6 +66,8 @@ class Aggregate(_message.Message):
     GIVEN_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
     EXTREMA_FIELD_NUMBER: _ClassVar[int]
+    FROZEN_FIELD_NUMBER: _ClassVar[int]
+    AGE_S_FIELD_NUMBER: _ClassVar[int]
     version: int
     kind: AggregateKind
     source: str
@@ -75,7 +79,9 @@ class Aggregate(_message.Message):
     given: Mass
     held: Mass
     extrema: _containers.RepeatedCompositeFieldContainer[Extremum]
-    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[AggregateKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., epoch: _Optional[int] = ..., starter: _Optional[str] = ..., sequence: _Optional[int] = ..., ask: _Optional[int] = ..., given: _Optional[_Union[Mass, _Mapping]] = ..., held: _Optional[_Union[Mass, _Mapping]] = ..., extrema: _Optional[_Iterable[_Union[Extremum, _Mapping]]] = ...) -> None: ...
+    frozen: bool
+    age_s: float
+    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[AggregateKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., epoch: _Optional[int] = ..., starter: _Optional[str] = ..., sequence: _Optional[int] = ..., ask: _Optional[int] = ..., given: _Optional[_Union[Mass, _Mapping]] = ..., held: _Optional[_Union[Mass, _Mapping]] = ..., extrema: _Optional[_Iterable[_Union[Extremum, _Mapping]]] = ..., frozen: bool = ..., age_s: _Optional[float] = ...) -> None: ...
 
 class EstimateRequest(_message.Message):
     __slots__ = ("name",)
@@ -84,7 +90,7 @@ class EstimateRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class EstimateReply(_message.Message):
-    __slots__ = ("node", "settled", "nodes", "count", "total", "mean", "variance", "minimum", "maximum", "sketch")
+    __slots__ = ("node", "settled", "nodes", "count", "total", "mean", "variance", "minimum", "maximum", "sketch", "age_s")
     NODE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +101,7 @@ class EstimateReply(_message.Message):
     MINIMUM_FIELD_NUMBER: _ClassVar[int]
     MAXIMUM_FIELD_NUMBER: _ClassVar[int]
     SKETCH_FIELD_NUMBER: _ClassVar[int]
+    AGE_S_FIELD_NUMBER: _ClassVar[int]
     node: str
     settled: bool
     nodes: float
@@ -105,4 +112,5 @@ class EstimateReply(_message.Message):
     minimum: float
     maximum: float
     sketch: SeriesMass
-    def __init__(self, node: _Optional[str] = ..., settled: bool = ..., nodes: _Optional[float] = ..., count: _Optional[float] = ..., total: _Optional[float] = ..., mean: _Optional[float] = ..., variance: _Optional[float] = ..., minimum: _Optional[float] = ..., maximum: _Optional[float] = ..., sketch: _Optional[_Union[SeriesMass, _Mapping]] = ...) -> None: ...
+    age_s: float
+    def __init__(self, node: _Optional[str] = ..., settled: bool = ..., nodes: _Optional[float] = ..., count: _Optional[float] = ..., total: _Optional[float] = ..., mean: _Optional[float] = ..., variance: _Optional[float] = ..., minimum: _Optional[float] = ..., maximum: _Optional[float] = ..., sketch: _Optional[_Union[SeriesMass, _Mapping]] = ..., age_s: _Optional[float] = ...) -> None: ...
