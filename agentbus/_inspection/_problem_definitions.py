@@ -504,6 +504,15 @@ DEFINITIONS = {
         source="Agents",
         unit="report",
     ),
+    "incident": ProblemDefinition(
+        label="Incident",
+        condition="The Alarms agents agree that one of your metrics is anomalous, stuck or silent.",
+        explanation="The title says whether one node, several nodes or the fleet is affected.",
+        remedy="Check the listed nodes. If the fleet is affected, look for a shared cause, such as a release.",
+        alert="AgentbusMetricIncident",
+        source="Agents",
+        unit="node",
+    ),
     "given_up": ProblemDefinition(
         label="Given up",
         condition="An agent has failed, and its node has stopped restarting it.",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from statistics import mode
 
 from ..runtime._discovery_protocol import NodeProblem
 from ._problem_tracking import Problem
@@ -31,6 +32,8 @@ _EXPLANATIONS = {
     "NoResponders": _ABSENCES,
 }
 """The kinds of problems of an agent that explain each outcome at its callers."""
+_ALARMS = {"anomaly": "is anomalous", "stuck": "has stopped changing", "silent": "has no readings"}
+_SCOPES = {"node": "on one node", "several": "on several nodes", "fleet": "across the fleet"}
 
 
 def with_reports(
@@ -79,11 +82,15 @@ def own_frame(stack: Sequence[str]) -> str:
 def _key(report: NodeProblem) -> str:
     if report.kind == "calls":
         return f"calls/{report.agent or report.subject}/{report.outcome}"
+    if report.kind == "incident":
+        return f"incident/{report.outcome}/{report.subject}"
     return f"{report.kind}/{report.agent or report.node}/{report.subject}"
 
 
 def _merged(key: str, group: Sequence[NodeProblem], now_s: float, text: str, stack: str) -> Problem:
     first = group[0]
+    if first.kind == "incident":
+        return _incident(key, group, now_s)
     agent = first.agent or first.responder
     lines = [*map(_line, group[:MAX_LINES]), text, f"At {own_frame(stack.splitlines())}" if stack else ""]
     return Problem(
@@ -96,6 +103,22 @@ def _merged(key: str, group: Sequence[NodeProblem], now_s: float, text: str, sta
         agent=agent,
         view=("agent", {"name": agent}) if agent.replace("-", "_").isidentifier() else ("history", {"q": first.kind}),
         own_remedy=_REMEDIES.get(first.outcome, "").format(agent=agent or "AGENT"),
+    )
+
+
+def _incident(key: str, group: Sequence[NodeProblem], now_s: float) -> Problem:
+    """Every node lists the fleet's incidents, so take the version that most nodes have."""
+    usual = mode((each.scope, each.detail) for each in group)
+    report = next(each for each in group if (each.scope, each.detail) == usual)
+    alarm, scope = _ALARMS.get(report.outcome, "has an alarm"), _SCOPES.get(report.scope, "on some nodes")
+    return Problem(
+        key=key,
+        title=f"The metric {report.subject} {alarm} {scope}",
+        since_s=now_s - report.for_s,
+        count=report.count,
+        error=report.detail,
+        scope=report.scope,
+        view=("nodes", {}),
     )
 
 

@@ -38,7 +38,7 @@ from ..runtime._node_state import NodeExtension
 from ..runtime._work._work_executor import Executor
 from ._answers import AnswerControl
 from ._reports import record_activity, report_wait
-from ._speakers import Handling, TaggedSpeaker, close_gate, logger_of, node_local, port_of
+from ._speakers import Handling, TaggedSpeaker, close_gate, knows_other_nodes, logger_of, node_local, port_of
 
 __all__ = [
     "DEFAULT_REALM",
@@ -69,6 +69,7 @@ __all__ = [
     "is_hosted",
     "is_message_type",
     "is_singleton",
+    "knows_other_nodes",
     "logger_of",
     "node_local",
     "pair_of",

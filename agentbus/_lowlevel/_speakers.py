@@ -16,6 +16,7 @@ from ..messaging._encoding._user_statements import NOT_SIGNED_IN
 from ..messaging._ports._sending_port import Port
 from ..peers import PeerView
 from ..runtime._behaviors._start_gate import StartGate
+from ..runtime._discovery_service import DiscoveryService
 from ..users import User
 
 if TYPE_CHECKING:
@@ -37,6 +38,11 @@ def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
     If the instance has a method ``aclose``, that method must be a coroutine function. It runs when the node stops.
     """
     return speaker._port().bus.shared(kind)
+
+
+def knows_other_nodes(speaker: Speaker) -> bool:
+    """Return whether the node has a source of peers, such as `Membership`. Otherwise, it lists only its own agents."""
+    return not isinstance(speaker._peers(), DiscoveryService)
 
 
 def logger_of(speaker: Speaker) -> upward.FilteringBoundLogger:

@@ -9,12 +9,16 @@ agents=[Membership(lan()), Detection(quorum_of(1)), ...])``. When a quorum has c
 receive a `Fault` on the topic ``{node}`` (see `agentbus.faults`). `Quorum` and `Watch` are the underlying state
 machines.
 
-The anomaly detectors for data streams are in `detectors`.
+The anomaly detectors for data streams are in `detectors`. `Alarms` watches your own metrics on all nodes, and
+publishes an `Incident` that says how many of the nodes are affected.
 """
 
 from __future__ import annotations
 
 from ._accusation_checks import Reproducer
+from ._alarms._codec import Incident
+from ._alarms._model import AlarmStatus
+from ._alarms._service import Alarms
 from ._config import DetectionConfig, quorum_of
 from ._service import Detection
 from ._shared_scores import Scored, Thresholds
@@ -22,11 +26,14 @@ from .verdicts import Case, Finding, Quorum, Verdict, VerdictConfig
 from .watch import Gauges, Measured, Watch, WatchConfig
 
 __all__ = [
+    "AlarmStatus",
+    "Alarms",
     "Case",
     "Detection",
     "DetectionConfig",
     "Finding",
     "Gauges",
+    "Incident",
     "Measured",
     "Quorum",
     "Reproducer",

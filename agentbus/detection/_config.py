@@ -28,7 +28,8 @@ class DetectionConfig:
         scores: the maximum number of anomaly scores that this node stores for one data stream, counting the scores of
             all nodes (see `Detection.share`). The same limit applies to the stream's scores that wait to be sent. At
             either limit, the oldest scores are dropped.
-        score_names: the maximum number of data streams for which this node stores scores.
+        score_names: the maximum number of data streams for which this node stores scores. At the limit, a new stream
+            replaces one that has had no score for 10 minutes. If there is none, `Detection.share` logs a warning.
     """
 
     verdicts: VerdictConfig = field(default_factory=VerdictConfig)

@@ -16,7 +16,7 @@ from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
-from ..errors import AgentBusError, NotConnected
+from ..errors import AgentBusError, ConfigurationError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
 from ..peers import Electorate, Peer, PeerId
 from ._accusation_checks import AccusationChecker, Reproducer
@@ -24,7 +24,7 @@ from ._codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote
 from ._config import DetectionConfig
 from ._live_agent_cache import LiveAgents
 from ._load_observer import LoadObserver
-from ._shared_scores import Scored, SharedScores, Thresholds
+from ._shared_scores import UNUSED_S, Scored, SharedScores, Thresholds
 from .verdicts._machine import Quorum
 from .verdicts._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Witness
 from .watch._machine import Watch
@@ -159,7 +159,13 @@ class Detection(Agent):
         check_reproducers(self._given, "Detection", must_be_async=False)
         self._gauges = tuple(gauges)
         self._shared = SharedScores(self.config.scores, self.config.score_names)
+        if thresholds and (isinstance(thresholds, type) or not hasattr(thresholds, "quantile")):
+            raise ConfigurationError(
+                f"Detection: thresholds={thresholds!r} cannot supply quantiles. Pass the node's Aggregator, or another "
+                "object with a method quantile(name, q)."
+            )
         self._thresholds = thresholds or self._shared
+        self._warned_at = -inf
         self._ctx: Context | None = None
         self._view: CachedAgentView | None = None
         self._quorum: Quorum | None = None
@@ -203,10 +209,22 @@ class Detection(Agent):
 
         `name` identifies the data stream, and `timestamp_s` is the time of the scored record. Returns whether `score`
         is above the `q` quantile of the fleet's scores for that stream, or None while the quantile is unknown.
+        `DetectionConfig.score_names` limits the number of streams.
+
+        A quantile flags a fixed share of healthy records too. To raise alarms, use `Alarms`.
         """
         timestamp_s, score, q = number("timestamp_s", timestamp_s), number("score", score), number("q", q)
         top = self._thresholds.quantile(name, q)
-        self._shared.say(name, Scored(self._here.node, timestamp_s, score))
+        now = self._context.now()
+        self._shared.say(name, Scored(self._here.node, timestamp_s, score), now)
+        if name not in self._shared and now - self._warned_at >= UNUSED_S:
+            self._warned_at = now
+            self._context.log.warning(
+                "the scores of further streams are not shared, because the limit is reached",
+                stream=name,
+                limit=self.config.score_names,
+                remedy="raise DetectionConfig(score_names=) on all nodes",
+            )
         return None if top is None else score > top
 
     def scores(self, name: str) -> list[Scored]:
@@ -313,7 +331,7 @@ class Detection(Agent):
         """Store another node's scores."""
         if scores.node != ctx.node and self._is_from(ctx, scores.node, None):
             pairs = zip(scores.timestamps_s, scores.scores, strict=False)
-            self._shared.add(scores.name, [Scored(scores.node, at, score) for at, score in pairs])
+            self._shared.add(scores.name, [Scored(scores.node, at, score) for at, score in pairs], ctx.now())
 
     # -- internals -------------------------------------------------------------------------------------------------
 

@@ -7,12 +7,14 @@ from collections.abc import Sequence
 from math import isfinite
 from typing import NamedTuple, Protocol
 
+UNUSED_S = 600.0
+"""A stream without a score for this many seconds gives up its place if another stream needs it."""
+
 
 class Thresholds(Protocol):
     """Supplies the quantiles with which `Detection.share` compares an anomaly score.
 
-    The quantiles describe the scores of the whole fleet. You can, for example, compute them with
-    `agentbus.aggregation`.
+    The quantiles describe the scores of the whole fleet. `agentbus.aggregation.Aggregator` implements this protocol.
     """
 
     def quantile(self, name: str, q: float) -> float | None:
@@ -43,19 +45,29 @@ class SharedScores:
         self._names = names
         self._known: dict[str, deque[Scored]] = {}
         self._unsent: dict[str, deque[Scored]] = {}
+        self._used: dict[str, float] = {}  # the time of each stream's latest score, oldest first
 
-    def add(self, name: str, scores: Sequence[Scored]) -> None:
+    def __contains__(self, name: str) -> bool:
+        return name in self._known
+
+    def add(self, name: str, scores: Sequence[Scored], now: float = 0.0) -> None:
         """Store scores from any node. Scores outside 0 to 1 are dropped, and so are streams beyond the limit."""
         known = self._known.get(name)
         if known is None:
             if len(self._known) >= self._names:
-                return
+                oldest = next(iter(self._used))
+                if now - self._used[oldest] < UNUSED_S:
+                    return
+                del self._known[oldest], self._used[oldest]
+                self._unsent.pop(oldest, None)
             known = self._known[name] = deque(maxlen=self._limit)
+        self._used.pop(name, None)
+        self._used[name] = now
         known.extend(item for item in scores if isfinite(item.timestamp_s) and 0.0 <= item.score <= 1.0)
 
-    def say(self, name: str, scored: Scored) -> None:
+    def say(self, name: str, scored: Scored, now: float = 0.0) -> None:
         """Store a score of this node, and queue it for sending."""
-        self.add(name, [scored])
+        self.add(name, [scored], now)
         if name in self._known:
             self._unsent.setdefault(name, deque(maxlen=self._limit)).append(scored)
 

@@ -43,11 +43,12 @@ class NodeProblem:
     """A problem that a node has found itself.
 
     Attributes:
-        kind: ``calls``, ``stuck``, ``blocked`` or ``clock``.
+        kind: ``calls``, ``stuck``, ``blocked``, ``clock`` or ``incident``.
         agent, subject: The target and the type of the calls, or else the agent and the behavior. They may be empty.
         count: The number of failed calls, of handlers that are still stuck, of blocks, or of seconds by which the
             clock is wrong.
         outcome, calls, caller, responder: See `FailingCalls` and `TargetOutcomes`.
+        scope, detail: The scope and the nodes of an incident. Its metric is the subject, and its kind is the outcome.
         node, realm: The reader of a reply sets these.
     """
 
@@ -60,6 +61,8 @@ class NodeProblem:
     calls: int = 0
     caller: str = ""
     responder: str = ""
+    scope: str = ""
+    detail: str = ""
     node: str = ""
     realm: str = ""
 
@@ -191,9 +194,9 @@ def grouped_responses(
 
 
 def problems_response(metadata: Mapping[str, str], problems: Sequence[NodeProblem]) -> bytes:
-    """Builds the reply with a node's problems. Failing calls come last, because they may be effects of the others."""
-    first = sorted(problems, key=lambda each: (each.kind == "calls", -each.count))[:MAX_PROBLEMS]
-    listed = [{name: value for name, value in asdict(each).items() if value} for each in first]
+    """Builds the reply with a node's problems. Failing calls and incidents come last, because they may be effects."""
+    first = sorted(problems, key=lambda each: (each.kind == "incident", each.kind == "calls", -each.count))
+    listed = [{name: value for name, value in asdict(each).items() if value} for each in first[:MAX_PROBLEMS]]
     return json.dumps({"metadata": metadata, "problems": listed}).encode()
 
 

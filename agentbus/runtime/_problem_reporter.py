@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import dataclass, replace
@@ -48,10 +48,14 @@ class ProblemReporter:
     """Follows the problems of one node. Its timer runs only while something is wrong.
 
     Use it as ``bus.shared(ProblemReporter)``.
+
+    Attributes:
+        sources: Functions that list further problems, by the name of the agent that has found them.
     """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
+        self.sources: dict[str, Callable[[], Iterable[NodeProblem]]] = {}
         self._handlers = bus.shared(RunningHandlers)
         self._episodes: dict[Key, _Episode] = {}
         self._sampled: OrderedDict[TargetOutcomes, None] = OrderedDict()
@@ -75,7 +79,8 @@ class ProblemReporter:
     def current(self) -> list[NodeProblem]:
         """Return the problems. A block or a stuck handler stays for `OVER_S`, because it may end between two polls."""
         now_s = self._bus.loop.time()
-        return self._bus.shared(ClockCheck).reports() + [
+        sources = (self._bus.shared(ClockCheck).reports, *self.sources.values())
+        return [problem for source in sources for problem in source()] + [
             replace(each.problem, for_s=now_s - each.since_s)
             for each in self._episodes.values()
             if each.problem.count or each.problem.kind != "calls"

@@ -18,7 +18,8 @@ A notification has the fields text, realm, status ('firing' or 'resolved'), kind
 cause, explanation, remedy and link. The link contains no token. The effect of another problem is posted only if it
 outlasts its cause, but lost events are always posted. A failed post is retried, and a restart repeats no posts. Posts
 use no HTTP proxy, and follow no redirects. The field 'text' contains zero-width spaces, which prevent names and errors
-from becoming mentions or links. Copy commands from the field 'remedy' or from the dashboard instead.
+from becoming mentions or links. Copy commands from the field 'remedy' or from the dashboard instead. An incident
+of a metric also has the field 'scope', and is posted again when its scope changes.
 
 The metrics have the prefix agentbus_realm_ and the label realm. They are, with their further labels: problem (kind,
 title), whose value is the problem's count; connected; nodes; readable (source), which is 0 while a source's metrics are

@@ -98,6 +98,8 @@ class WebhookNotifier:
             for problem in problems if self._facts.polled else ():
                 if problem.key in self._seen_s:
                     self._seen_s[problem.key] = now_s
+                    if self._has_new_scope(problem):
+                        self._queued[problem.key] = self._message(problem, problems)
                 elif problem.reported and len(self._queued) < MAX_QUEUED:
                     self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
             for key, seen_s in list(self._seen_s.items()):
@@ -107,6 +109,10 @@ class WebhookNotifier:
                 elif now_s - seen_s > OVER_S and key in self._posted and key not in self._queued:
                     self._end(key)
             await asyncio.sleep(CHECK_S)
+
+    def _has_new_scope(self, problem: Problem) -> bool:
+        posted = self._posted.get(problem.key)
+        return problem.key not in self._queued and isinstance(posted, dict) and posted.get("scope", "") != problem.scope
 
     def _end(self, key: str) -> None:
         if self._resolved and isinstance(posted := self._posted[key], dict):
@@ -162,6 +168,7 @@ class WebhookNotifier:
             "cause": cause,
             "explanation": problem.definition.explanation,
             "remedy": remedy,
+            **({"scope": problem.scope} if problem.scope else {}),
         }
 
     def _post(self, body: bytes) -> str:

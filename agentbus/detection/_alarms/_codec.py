@@ -1,0 +1,78 @@
+"""Convert alarm packets and incidents to and from protobuf. Invalid parts of a received message are dropped."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from math import isfinite
+
+from ...wire.v1.alarms_pb2 import AlarmGossip, Incident, MetricAlarm, NodeAlarms
+from ._model import KINDS, MAX_METRICS, SCOPES, STATES, IncidentRecord, NodeEntry, Packet, StreamState
+
+__all__ = ["AlarmGossip", "Incident", "decode", "decode_incident", "encode", "encode_incident"]
+
+MAX_REVISION = 1 << 62
+"""The upper bound of revisions, which ensures that a next revision exists."""
+
+
+def encode_incident(record: IncidentRecord) -> Incident:
+    return Incident(**asdict(record))
+
+
+def decode_incident(message: Incident) -> IncidentRecord | None:
+    known = message.kind in KINDS and message.scope in SCOPES and message.state in STATES
+    if not known or not isfinite(message.started_s) or message.revision > MAX_REVISION:
+        return None
+    return IncidentRecord(
+        revision=message.revision,
+        id=message.id,
+        metric=message.metric,
+        kind=message.kind,
+        state=message.state,
+        scope=message.scope,
+        nodes=tuple(message.nodes),
+        watchers=message.watchers,
+        started_s=message.started_s,
+    )
+
+
+def encode(packet: Packet) -> AlarmGossip:
+    return AlarmGossip(
+        source=packet.source,
+        step=packet.step,
+        round=packet.round,
+        members=packet.members,
+        digest=packet.digest,
+        versions=[
+            NodeAlarms(node=node, life=life, revision=number) for node, (life, number) in packet.versions.items()
+        ],
+        entries=[_encode_entry(node, entry) for node, entry in packet.entries.items()],
+        incidents=map(encode_incident, packet.incidents),
+    )
+
+
+def decode(message: AlarmGossip) -> Packet | None:
+    if not 1 <= message.step <= 4:
+        return None
+    return Packet(
+        source=message.source,
+        step=message.step,
+        round=message.round,
+        members=message.members,
+        digest=message.digest,
+        versions={each.node: (each.life, each.revision) for each in message.versions},
+        entries={each.node: _decode_entry(each) for each in message.entries if each.revision <= MAX_REVISION},
+        incidents=list(filter(None, map(decode_incident, message.incidents))),
+    )
+
+
+def _encode_entry(node: str, entry: NodeEntry) -> NodeAlarms:
+    metrics = [MetricAlarm(metric=name, kind=kind, hold_s=hold_s) for name, (kind, hold_s) in entry.metrics.items()]
+    return NodeAlarms(node=node, life=entry.version[0], revision=entry.version[1], metrics=metrics)
+
+
+def _decode_entry(message: NodeAlarms) -> NodeEntry:
+    metrics = {
+        each.metric: StreamState(each.kind if each.kind in KINDS else "", each.hold_s if isfinite(each.hold_s) else 0.0)
+        for each in message.metrics[:MAX_METRICS]
+    }
+    return NodeEntry((message.life, message.revision), metrics)

@@ -1,0 +1,100 @@
+"""Decide when an incident starts, grows and ends. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from ._machine import AlarmTable
+from ._model import (
+    ANOMALY,
+    ENDED,
+    FLEET,
+    GROWN,
+    NODE,
+    SCOPES,
+    SEVERAL,
+    SILENT,
+    STARTED,
+    IncidentRecord,
+    StreamState,
+    Subject,
+)
+
+
+def scope_of(kind: str, streams: Mapping[str, StreamState]) -> str:
+    """Return the scope of the alarms of one kind.
+
+    The fleet is a majority of the nodes that could raise such an alarm. Two of three nodes are not enough, because one
+    noisy node would then turn the problem of one other node into a problem of the fleet.
+    """
+    kinds = [each.kind for each in streams.values()]
+    alarms = kinds.count(kind)
+    able = len(kinds) if kind == SILENT else sum(each in ("", ANOMALY, kind) for each in kinds)
+    if alarms < 2:
+        return NODE
+    return FLEET if 2 * alarms > able and (alarms > 2 or (2 * alarms > len(kinds) and alarms == able)) else SEVERAL
+
+
+class IncidentRules:
+    """Compares the alarms with the reported incidents.
+
+    Args:
+        settle_s: How long a change must last before it is reported. The alarms of other nodes arrive meanwhile.
+        window_s: The minimum time for which an incident outlasts its scope while some alarms remain.
+    """
+
+    def __init__(self, table: AlarmTable, settle_s: float, window_s: float, new_id: Callable[[], str]) -> None:
+        self._table, self._settle_s, self._window_s, self._new_id = table, settle_s, window_s, new_id
+        self._changed_at: dict[tuple[Subject, int, bool], float] = {}
+        self._shrunk_at: dict[Subject, float] = {}
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self._changed_at)
+
+    def due(self, now: float, clock_s: float) -> list[IncidentRecord]:
+        """Return the changes that this node must report. They are returned again until the table has recorded them."""
+        subjects = self._table.subjects() if self._table.is_reporter else set[Subject]()
+        self._shrunk_at = {subject: at for subject, at in self._shrunk_at.items() if subject in subjects}
+        changes = {
+            (subject, change.revision, change.state == ENDED): change
+            for subject in sorted(subjects)
+            if (change := self._change(subject, now, clock_s))
+        }
+        earlier = self._changed_at if changes and self._table.has_quorum(now) else {}
+        self._changed_at = {key: earlier.get(key, now) for key in changes}
+        return [change for key, change in changes.items() if now - self._changed_at[key] >= self._settle_s]
+
+    def _change(self, subject: Subject, now: float, clock_s: float) -> IncidentRecord | None:
+        metric, kind = subject
+        streams, known = self._table.streams(metric), self._table.incidents.get(subject)
+        nodes = {node for node, each in streams.items() if each.kind == kind}
+        scope, shrunk_at = scope_of(kind, streams), self._shrunk_at.pop(subject, now)
+        if known is None or known.state == ENDED:
+            return IncidentRecord(
+                revision=known.revision + 1 if known else 1,
+                id=self._new_id(),
+                metric=metric,
+                kind=kind,
+                state=STARTED,
+                scope=scope,
+                nodes=tuple(sorted(nodes)),
+                watchers=len(streams),
+                started_s=clock_s,
+            )
+        ended = replace(known, revision=known.revision + 1, state=ENDED)
+        growth = SCOPES.index(scope) - SCOPES.index(known.scope)
+        if nodes.isdisjoint(known.nodes):
+            return ended
+        if growth < 0:
+            # The nodes recover one after another. A node that does not recover gets an incident of its own, because it
+            # would otherwise keep this incident open, and hide the next one.
+            self._shrunk_at[subject] = shrunk_at
+            hold_s = max(self._window_s, *(streams[node].hold_s for node in nodes))
+            return ended if now - shrunk_at >= hold_s else None
+        if not growth and nodes.issubset(known.nodes):
+            return None
+        affected = tuple(sorted(nodes.union(known.nodes)))
+        state, watchers = GROWN if growth else known.state, max(len(streams), len(affected))
+        return replace(ended, state=state, scope=scope, nodes=affected, watchers=watchers)

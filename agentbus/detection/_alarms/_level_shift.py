@@ -1,0 +1,152 @@
+"""Detect a sudden and lasting change in the level of a stream, and its end.
+
+The general detectors mark the start of something new. That does not suit a fleet: on the first day, the daily cycle is
+new on all nodes at once, and the second outage is not new anywhere. This detector fits one line to the latest records
+and another to the records before them, and measures the jump between the lines. A cycle or a trend bends the lines,
+but causes no jump. The medians must differ too, so that a spike does not count.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import inf, sqrt
+from statistics import fmean, median
+from typing import NamedTuple
+
+BEFORE, AFTER = 16, 8
+"""The number of records on each side of a possible jump."""
+WARM_UP = 48
+"""The number of records before the first alarm, which is also the number from which the noise is estimated."""
+START, RETURN = 4.5, 2.8
+"""The jumps, in standard errors, that start and end a shift."""
+HISTORY = 300
+"""The approximate number of records from which the usual interval and the usual jump are learned."""
+NORMAL_RECORDS, NORMAL_S = 120, 6 * 3600.0
+"""A level that has lasted for both of these counts as normal."""
+
+
+class LineEnd(NamedTuple):
+    """A fitted line. `variance` belongs to `value`, for noise of variance 1. `residuals` is a sum of squares."""
+
+    value: float
+    variance: float
+    residuals: float
+    slope: float
+
+
+@dataclass(slots=True)
+class OpenShift:
+    """A change from `level` by `size`, with the number and the time of the record that revealed it."""
+
+    level: float
+    size: float
+    record: int
+    timestamp_s: float
+
+    def is_near_old_level(self, level: float) -> bool:
+        return abs((level - self.level) / self.size) < 0.25
+
+    def has_returned(self, before: float, after: float, jump: float) -> bool:
+        """Return whether the medians around a jump show the end. `jump` is 0 if it is within the noise."""
+        if self.is_near_old_level(after) and (after - before) / self.size < -0.6:
+            return True
+        return self.is_undone_by(jump, before) and (after - before) / jump > 0.2
+
+    def is_undone_by(self, jump: float, before: float) -> bool:
+        """Return whether a jump from the level `before` reverses the shift, which a daily cycle may have scaled."""
+        shifted = self.level + self.size
+        scale = min(max(before / shifted, 0.3), 1.0) if shifted else 1.0
+        return -4.0 < jump / self.size < -0.6 * scale
+
+
+class LevelShift:
+    """Follows the level of one stream."""
+
+    def __init__(self) -> None:
+        self._places: deque[float] = deque(maxlen=BEFORE + AFTER)  # times, in usual intervals
+        self._values: deque[float] = deque(maxlen=BEFORE + AFTER)
+        self._steps: deque[float] = deque(maxlen=WARM_UP)
+        self._count = self._quiet_until = 0
+        self._timestamp_s = self._interval_s = self._jump_variance = 0.0
+        self._resolution = inf
+        self._shift: OpenShift | None = None
+        self._faded: OpenShift | None = None  # A daily cycle may have hidden it, so its real end may still come.
+
+    def is_shifted(self, timestamp_s: float, value: float) -> bool:
+        """Learn from a record, and return whether the stream is away from its normal level."""
+        self._append(timestamp_s, value)
+        if self._count < BEFORE + AFTER:
+            return False
+        values = list(self._values)
+        before, after = median(values[-2 * AFTER : -AFTER]), median(values[-AFTER:])
+        (jump, strength), shift = self._jump(values), self._shift
+        if shift is None:
+            if strength >= START and (after - before) / jump > 0.4 and self._count >= max(WARM_UP, self._quiet_until):
+                self._start(OpenShift(before, jump, self._count, timestamp_s))
+        elif shift.has_returned(before, after, jump if strength >= RETURN else 0.0):
+            self._shift, self._quiet_until = None, self._count + AFTER
+        elif self._has_faded(shift, after):
+            self._shift, self._faded = None, shift
+        elif strength >= START:
+            # The first alarm may come before the jump has reached the middle of the window.
+            size = jump if self._count - shift.record < AFTER else after - shift.level
+            shift.size = max(shift.size, size, key=abs)
+        return self._shift is not None
+
+    def _start(self, shift: OpenShift) -> None:
+        faded, self._faded = self._faded, None
+        if faded and shift.timestamp_s - faded.timestamp_s < NORMAL_S and faded.is_undone_by(shift.size, shift.level):
+            self._quiet_until = self._count + AFTER
+        else:
+            self._shift = shift
+
+    def _has_faded(self, shift: OpenShift, level: float) -> bool:
+        is_normal = abs(self._timestamp_s - shift.timestamp_s) >= NORMAL_S or shift.is_near_old_level(level)
+        return is_normal and self._count - shift.record >= NORMAL_RECORDS
+
+    def _append(self, timestamp_s: float, value: float) -> None:
+        place = 0.0
+        if self._count:
+            interval_s = max(0.0, timestamp_s - self._timestamp_s)
+            place = self._places[-1] + (min(max(1.0, interval_s / self._interval_s), 1e4) if self._interval_s else 1.0)
+            self._interval_s += (interval_s - self._interval_s) / min(self._count, HISTORY)
+        if self._count > AFTER:  # The steps are learned late, so that a jump does not count as noise.
+            step = abs(self._values[-AFTER] - self._values[-AFTER - 1])
+            self._steps.append(step)
+            if step and self._shift is None and self._count >= self._quiet_until:
+                self._resolution = min(self._resolution, step)
+        self._count, self._timestamp_s = self._count + 1, timestamp_s
+        self._places.append(place)
+        self._values.append(value)
+
+    def _jump(self, values: list[float]) -> tuple[float, float]:
+        """Return the jump between the two lines, and its size in standard errors."""
+        places = list(self._places)
+        middle = (places[BEFORE - 1] + places[BEFORE]) / 2
+        old, new = _fit(places[:BEFORE], values[:BEFORE], middle), _fit(places[BEFORE:], values[BEFORE:], middle)
+        misfit = sqrt((old.residuals + new.residuals) / (len(values) - 4))
+        resolution = self._resolution if self._resolution < inf else 0.0
+        noise = max(0.9 * fmean(sorted(self._steps)[:-3]), misfit, resolution / 2, 1e-9 * abs(old.value), 1e-100)
+        # The stream may have bent while records were missing.
+        missing = places[BEFORE + 3] - places[BEFORE - 4] - 7
+        error = noise * sqrt(old.variance + new.variance) * (1 + missing / BEFORE)
+        # A stream that wanders has larger jumps than its noise suggests.
+        jump, usual = new.value - old.value, max(1.0, sqrt(self._jump_variance))
+        if self._shift is None:
+            learned = min(abs(jump) / error, 2.5 * usual) ** 2
+            self._jump_variance += (learned - self._jump_variance) / min(self._count - len(values) + 1, HISTORY)
+        # A sharp bend within three records of the middle also separates the lines.
+        bend = max(0.0, abs(new.slope - old.slope) - noise / 4)
+        return jump, (abs(jump) - 3 * bend) / (error * usual)
+
+
+def _fit(places: Sequence[float], values: Sequence[float], place: float) -> LineEnd:
+    """Fit a line by least squares, and extend it to `place`."""
+    centre, mean = fmean(places), fmean(values)
+    points = [(x - centre, y - mean) for x, y in zip(places, values, strict=True)]
+    spread = sum(x * x for x, _ in points)
+    slope = sum(x * y for x, y in points) / spread
+    residuals = sum((y - slope * x) ** 2 for x, y in points)
+    return LineEnd(mean + slope * (place - centre), 1 / len(points) + (place - centre) ** 2 / spread, residuals, slope)

@@ -1,0 +1,181 @@
+"""Spread the alarms of all nodes, and the reported incidents, by anti-entropy gossip. This module does no I/O.
+
+In each round, a node compares a hash of its table with a random other node. Only if the hashes differ do the two
+nodes exchange their versions, and then the newer entries. The traffic of a calm fleet therefore does not depend on
+the number of nodes or metrics.
+
+The live node with the smallest name reports the incidents. Before it reports, it exchanges tables with all nodes, and
+half of them must answer with the same member list. A node that was cut off or has just started thus learns what has
+been reported, and reports nothing from its outdated view.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from hashlib import blake2b
+
+from ... import _upward as upward
+from ._model import ENDED, SILENT, IncidentRecord, NodeEntry, Packet, StreamState, Subject, Version
+
+CUT_OFF_S = 300.0
+"""How long a failed node counts towards the size of the fleet. After that, the survivors report without a majority."""
+FORGET_S = 3600.0
+"""How long the streams of a failed node count as silent."""
+CONFIRMED_ROUNDS = 6
+"""For how many rounds an answer confirms the member list."""
+MAX_UNWATCHED = 100
+"""How many ended incidents are stored for metrics that no node watches any more."""
+PACKET_BYTES = 200_000
+"""The approximate limit for the entries of a packet, and for its incidents. Later exchanges carry the rest."""
+
+
+class AlarmTable:
+    """One node's copy of the fleet's alarms and incidents.
+
+    Attributes:
+        incidents: The latest incident of each subject.
+    """
+
+    def __init__(self, name: str, life: int, rng: upward.Random) -> None:
+        self._name, self._rng = name, rng
+        self._entries = {name: NodeEntry((life, 0), {})}
+        self.incidents: dict[Subject, IncidentRecord] = {}
+        self._live = {name}
+        self._members = _hash(self._live)
+        self._digest = b""  # Empty after a change.
+        self._absent_since: dict[str, float] = {}
+        self._confirmed: dict[str, int] = {}
+        self._round = 0
+
+    @property
+    def is_reporter(self) -> bool:
+        return self._name == min(self._live)
+
+    def has_quorum(self, now: float) -> bool:
+        """Return whether half of the fleet has just confirmed this node's member list."""
+        absent = self._absent_since.items()
+        failed = sum(now - since < CUT_OFF_S for node, since in absent if self._entries[node].metrics)
+        return 2 * (1 + sum(map(self._has_confirmed, self._live))) >= len(self._live) + failed
+
+    def metrics(self) -> set[str]:
+        return {metric for entry in self._entries.values() for metric in entry.metrics}
+
+    def streams(self, metric: str) -> dict[str, StreamState]:
+        """Return the state of a metric on each node that watches it."""
+        return {
+            node: entry.metrics[metric] if node in self._live else StreamState(SILENT)
+            for node, entry in self._entries.items()
+            if metric in entry.metrics
+        }
+
+    def subjects(self) -> set[Subject]:
+        """Return the subjects that have an alarm or an open incident."""
+        return {subject for subject, each in self.incidents.items() if each.state != ENDED} | {
+            (metric, state.kind if node in self._live else SILENT)
+            for node, entry in self._entries.items()
+            for metric, state in entry.metrics.items()
+            if state.kind or node not in self._live
+        }
+
+    def set_own(self, metrics: Mapping[str, StreamState]) -> None:
+        known = self._entries[self._name].metrics
+        if known.keys() != metrics.keys() or any(known[name].kind != each.kind for name, each in metrics.items()):
+            self._revise(self._name, metrics)
+
+    def set_members(self, nodes: Iterable[str], now: float) -> None:
+        if (live := {*nodes, self._name}) != self._live:
+            self._live, self._members = live, _hash(live)
+            self._confirmed.clear()
+        self._absent_since = {node: self._absent_since.get(node, now) for node in self._entries if node not in live}
+        for node, since in list(self._absent_since.items()):
+            if now - since >= FORGET_S and self._entries[node].metrics:
+                self._revise(node, {})  # The empty entry keeps gossip from bringing the old entry back.
+            if now - since >= 2 * FORGET_S:
+                del self._entries[node], self._absent_since[node]
+
+    def leave(self) -> list[tuple[str, Packet]]:
+        """Announce to all nodes that this node watches nothing any more."""
+        self._revise(self._name, {})
+        packet = replace(self._packet(4, self._round), entries={self._name: self._entries[self._name]})
+        return [(node, packet) for node in sorted(self._live - {self._name})]
+
+    def record(self, incident: IncidentRecord) -> None:
+        known = self.incidents.get(incident.subject)
+        if known is None or incident > known:
+            self.incidents[incident.subject] = incident
+            self._digest = b""
+
+    def start_round(self, *, confirm: bool) -> list[tuple[str, Packet]]:
+        """Open an exchange with a random node. With `confirm`, also ask all nodes that have not answered recently."""
+        self._round += 1
+        others = sorted(self._live - {self._name})
+        chosen = self._rng.choice(others) if others else ""
+        packet = self._packet(1, self._round)
+        return [(node, packet) for node in others if node == chosen or (confirm and not self._has_confirmed(node))]
+
+    def receive(self, packet: Packet) -> Packet | None:
+        """Merge a packet, and return the reply."""
+        for node, entry in packet.entries.items():
+            self._merge(node, entry)
+        for incident in packet.incidents:
+            self.record(incident)
+        if packet.step == 2 and packet.members == self._members and packet.round <= self._round:
+            self._confirmed[packet.source] = packet.round
+        reply = self._packet(packet.step + 1, packet.round)
+        if reply.digest == packet.digest or packet.step == 4:
+            return reply if packet.step == 1 else None
+        if packet.step < 3:
+            versions = {node: entry.version for node, entry in self._entries.items()}
+            reply = replace(reply, versions=versions, incidents=self._some_incidents())
+        return replace(reply, entries=self._newer_than(packet.versions)) if packet.step > 1 else reply
+
+    def _has_confirmed(self, node: str) -> bool:
+        return node in self._confirmed and self._round - self._confirmed[node] <= CONFIRMED_ROUNDS
+
+    def _revise(self, node: str, metrics: Mapping[str, StreamState]) -> None:
+        life, revision = self._entries[node].version
+        # A removal by another node gets an odd number, so that it never ties with a change by the node itself.
+        revision = (revision | 1) + (node == self._name)
+        self._entries[node], self._digest = NodeEntry((life, revision), metrics), b""
+
+    def _merge(self, node: str, entry: NodeEntry) -> None:
+        known = self._entries.get(node)
+        if known is not None and entry.version <= known.version:
+            return
+        self._entries[node], self._digest = entry, b""
+        if known is not None and node == self._name:  # The others have given this node up, so it refutes that.
+            self._revise(node, known.metrics)
+
+    def _packet(self, step: int, number: int) -> Packet:
+        if not self._digest:
+            self._forget_incidents()
+            versions = [f"{node} {entry.version}" for node, entry in self._entries.items() if entry.metrics]
+            self._digest = _hash([*versions, *(f"{each.id} {each.revision}" for each in self.incidents.values())])
+        return Packet(source=self._name, step=step, round=number, members=self._members, digest=self._digest)
+
+    def _forget_incidents(self) -> None:
+        """Drop the oldest ended incidents of metrics that no node watches. The others outvote outdated copies."""
+        if len(self.incidents) > MAX_UNWATCHED:
+            watched = self.metrics()
+            unwatched = [each for each in self.incidents.values() if each.state == ENDED and each.metric not in watched]
+            for each in sorted(unwatched, key=lambda each: (each.started_s, each.id))[:-MAX_UNWATCHED]:
+                del self.incidents[each.subject]
+
+    def _newer_than(self, versions: Mapping[str, Version]) -> dict[str, NodeEntry]:
+        found: dict[str, NodeEntry] = {}
+        size = 0
+        for node, entry in self._entries.items():
+            if size < PACKET_BYTES and (entry.version > versions[node] if node in versions else entry.metrics):
+                found[node] = entry
+                size += sum(len(metric.encode()) + 24 for metric in entry.metrics)
+        return found
+
+    def _some_incidents(self) -> list[IncidentRecord]:
+        known = list(self.incidents.values())
+        size = sum(80 + len(each.metric) + len(", ".join(each.nodes)) for each in known)
+        return known if size <= PACKET_BYTES else self._rng.sample(known, 1 + len(known) * PACKET_BYTES // size)
+
+
+def _hash(lines: Iterable[str]) -> bytes:
+    return blake2b("\n".join(sorted(lines)).encode(), digest_size=8).digest()

@@ -1,0 +1,223 @@
+"""The `Alarms` agent, which scores this node's metrics, gossips the alarms, and publishes incidents."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from math import inf, isfinite, nan
+from typing import ClassVar, NamedTuple
+
+from ..._lowlevel import is_from_node, knows_other_nodes, node_local
+from ..._lowlevel.telemetry import NodeProblem, ProblemReporter
+from ..._support._validation import number, shown, text
+from ...agents._agent import Agent
+from ...agents._decorators import every, on, on_start, on_stop
+from ...agents._handler_context import Context
+from ...agents._supervision import Supervision
+from ...errors import ConfigurationError, DeadlineExceeded, NotConnected
+from ..detectors import Detector, make
+from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
+from ._incident_rules import IncidentRules
+from ._machine import AlarmTable
+from ._model import ENDED, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
+from ._stream import WatchedStream
+
+ROUND_S = 0.5
+SETTLE_S = 2.0
+MIN_WINDOW_S = 5.0
+"""A shorter alarm could end before it has spread and settled."""
+
+
+class RunningAlarms(NamedTuple):
+    """The state of a started agent. Messages sent through `ctx` have no cause, so hops do not accumulate."""
+
+    ctx: Context
+    table: AlarmTable
+    rules: IncidentRules
+
+
+class Alarms(Agent):
+    """Watches your metrics on this node, and finds out whether a problem affects one node, several or the fleet.
+
+    Host one `Alarms` and one `agentbus.membership.Membership` on each node, under the same agent names, and pass each
+    reading to `observe`. The nodes exchange only their alarms, by gossip. One of the nodes publishes an `Incident`
+    when an incident starts, when its scope grows, and when it ends. If that node fails, another node takes over.
+
+    The streams of a failed node count as silent for an hour. A node that stops gracefully causes no incident. If more
+    than half of the nodes fail at once, the others assume for 5 minutes that they are cut off, and report nothing. If
+    the network splits into equal halves, both halves report. The agent trusts the other nodes.
+
+    Args:
+        window_s: For how many seconds an alarm counts after the record that raised it, at least 5. An anomaly also
+            counts until the stream has had 8 further records.
+    """
+
+    __agentbus_singleton__ = "a node counts once in the scope of an incident"
+    version = "1.0.0"
+    supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+
+    def __init__(self, *, window_s: float = 10.0) -> None:
+        self._window_s = number("window_s", window_s)
+        if not MIN_WINDOW_S <= self._window_s < inf:
+            raise ConfigurationError(f"window_s={window_s} is out of range. Use a finite time of at least 5 seconds.")
+        self._streams: dict[str, WatchedStream] = {}
+        self._warned = False
+        self._running: RunningAlarms | None = None
+
+    def observe(self, metric: str, value: float | None, *, timestamp_s: float | None = None) -> None:
+        """Score one reading. The first reading of a metric calls `watch` with the defaults, unless you have done so.
+
+        Args:
+            metric: The name, which must be the same on all nodes.
+            value: The reading. NaN and None are missing readings.
+            timestamp_s: The time of the reading in seconds since 1970, by default the current time. Only the detector
+                uses it. Alarms and silences are timed by the arrival of the readings.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or the node watches too many metrics.
+        """
+        value = nan if value is None else float(number("value", value))
+        if timestamp_s is None:
+            timestamp_s = self._running.ctx.clock() if self._running else time.time()
+        if not isfinite(timestamp_s := number("timestamp_s", timestamp_s)):
+            raise ConfigurationError(f"timestamp_s={timestamp_s} is not a time. Pass seconds since 1970, or omit it.")
+        if text("metric", metric) not in self._streams:
+            self.watch(metric)
+        self._streams[metric].observe(timestamp_s, value, self._running.ctx.now() if self._running else -inf)
+
+    def watch(
+        self,
+        metric: str,
+        *,
+        detector: str | Detector | None = None,
+        threshold: float = 0.5,
+        silent_s: float | None = None,
+        stuck_records: float | None = None,
+    ) -> None:
+        """Start watching a metric with these settings, and discard what was learned about it.
+
+        A node can watch 1,000 metrics.
+
+        Args:
+            metric: The name, in at most 200 bytes of printable characters.
+            detector: A detector for this stream alone, or its name. By default, an anomaly is a sudden shift of the
+                level by about five times the noise, for 8 records or more, after the first 48 records. The anomaly
+                ends when the level returns, or when the new level has lasted for both 6 hours and 120 records.
+            threshold: The lowest score of `detector` that is an alarm.
+            silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
+                intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``
+                disables this alarm.
+            stuck_records: The stream is stuck after this many equal readings in a row. By default, a stream that has
+                changed 24 times is stuck after 12 equal readings, plus four times its longest earlier repetition.
+                ``math.inf`` disables this alarm.
+
+        Raises:
+            ConfigurationError: An argument is invalid, or the node watches too many metrics.
+            UnknownDetector: No detector has that name.
+        """
+        if not text("metric", metric).isprintable() or not 0 < len(metric.encode()) <= MAX_NAME:
+            raise ConfigurationError(f"the metric {shown(metric)} is invalid. Use 1 to {MAX_NAME} bytes of plain text.")
+        if metric not in self._streams and len(self._streams) >= MAX_METRICS:
+            raise ConfigurationError(
+                f"{metric!r} cannot be watched, because this node has {MAX_METRICS} metrics. Unwatch another metric."
+            )
+        if not 0 < number("threshold", threshold) <= 1:
+            raise ConfigurationError(f"threshold={threshold} is out of range. Use a score above 0, up to 1.")
+        if detector is None and threshold != 0.5:
+            raise ConfigurationError("threshold= applies to the scores of a detector. Also pass detector=.")
+        for name, limit, least in (("silent_s", silent_s, ROUND_S), ("stuck_records", stuck_records, 2)):
+            if limit is not None and not number(name, limit) >= least:
+                raise ConfigurationError(
+                    f"{name}={limit} is out of range. Use at least {least}, or math.inf for never."
+                )
+        detector = make(detector) if isinstance(detector, str) else detector
+        if detector is not None and (isinstance(detector, type) or not hasattr(detector, "score")):
+            raise ConfigurationError(f"detector={shown(detector)} is not a detector. Pass a name or an instance.")
+        self._streams[metric] = WatchedStream(self._window_s, detector, threshold, silent_s, stuck_records)
+
+    def unwatch(self, metric: str) -> None:
+        """Stop watching a metric on this node, so that the end of its stream is no incident."""
+        self._streams.pop(metric, None)
+
+    def status(self, metric: str) -> AlarmStatus:
+        """Return which nodes watch a metric, and which of them have an alarm. Changes arrive within a few seconds."""
+        streams = dict(sorted(self._running.table.streams(metric).items())) if self._running else {}
+        return AlarmStatus(tuple(streams), {node: each.kind for node, each in streams.items() if each.kind})
+
+    def incidents(self) -> list[Incident]:
+        """Return the fleet's open incidents, oldest first."""
+        known = self._running.table.incidents.values() if self._running else ()
+        return [encode_incident(each) for each in sorted(known, key=lambda each: each.started_s) if each.state != ENDED]
+
+    @on_start
+    async def _start(self, ctx: Context) -> None:
+        table = AlarmTable(ctx.node, ctx.epoch, ctx.rng)
+        rules = IncidentRules(table, SETTLE_S, self._window_s, lambda: f"{ctx.rng.getrandbits(64):016x}")
+        self._running = RunningAlarms(ctx, table, rules)
+        node_local(ctx, ProblemReporter).sources[ctx.me] = lambda: self._problems(ctx.clock())
+
+    @on_stop
+    async def _stop(self, ctx: Context) -> None:
+        node_local(ctx, ProblemReporter).sources.pop(ctx.me, None)
+        if self._running is not None:
+            with suppress(NotConnected, DeadlineExceeded):
+                for node, packet in self._running.table.leave():
+                    await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
+        self._running = None
+
+    @every(ROUND_S)
+    async def gossip(self, ctx: Context) -> None:
+        """Check this node's streams, report the incidents that are due, and start a round of gossip."""
+        if self._running is None:
+            return
+        (_, table, rules), now = self._running, ctx.now()
+        if not self._warned and not knows_other_nodes(ctx):
+            self._warned = True
+            ctx.log.warning("alarms are not shared with other nodes", remedy="also host Membership() on each node")
+        table.set_members((peer.node for peer in ctx.peers.alive() if peer.id.name == ctx.me), now)
+        table.set_own({metric: stream.poll(now) for metric, stream in self._streams.items()})
+        with suppress(NotConnected, DeadlineExceeded):  # The next round tries again.
+            for incident in rules.due(now, ctx.clock()):
+                await self._report(incident, table, ctx)
+            for node, packet in table.start_round(confirm=rules.has_changes):
+                await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
+
+    @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")
+    async def exchange(self, message: AlarmGossip, ctx: Context) -> None:
+        """Merge another node's packet, and reply to it."""
+        if self._running is None or ctx.sender != ctx.me or not is_from_node(ctx, message.source, ctx.sender_epoch):
+            return
+        if (packet := decode(message)) and (reply := self._running.table.receive(packet)):
+            with suppress(NotConnected, DeadlineExceeded):
+                await self._running.ctx.publish(encode(reply), topic=packet.source, timeout_s=ROUND_S)
+
+    @on(Incident, mailbox=4_096, overflow="drop_oldest")
+    async def note_incident(self, message: Incident, ctx: Context) -> None:
+        """Record a report at once, so that it is not repeated if its sender fails before the next round."""
+        if self._running is not None and ctx.sender == ctx.me and (incident := decode_incident(message)):
+            self._running.table.record(incident)
+
+    async def _report(self, incident: IncidentRecord, table: AlarmTable, ctx: Context) -> None:
+        known = table.incidents.get(incident.subject)
+        if known is None or (known.state, known.scope) != (incident.state, incident.scope):
+            await ctx.publish(encode_incident(incident), timeout_s=ROUND_S)
+            details = {"metric": incident.metric, "kind": incident.kind, "scope": incident.scope}
+            ctx.log.info(f"an incident has {incident.state}", **details, nodes=_some(incident.nodes))
+        table.record(incident)
+
+    def _problems(self, clock_s: float) -> Iterator[NodeProblem]:
+        for each in self.incidents():
+            yield NodeProblem(
+                kind="incident",
+                subject=each.metric,
+                outcome=each.kind,
+                count=len(each.nodes),
+                for_s=max(0.0, clock_s - each.started_s),
+                scope=each.scope,
+                detail=f"{len(each.nodes)} of {each.watchers} nodes: {_some(each.nodes)}",
+            )
+
+
+def _some(nodes: Sequence[str]) -> str:
+    return ", ".join(nodes[:8]) + ", ..." * (len(nodes) > 8)

@@ -1,0 +1,70 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class Incident(_message.Message):
+    __slots__ = ("id", "metric", "kind", "state", "scope", "nodes", "watchers", "started_s", "revision")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    METRIC_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SCOPE_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    WATCHERS_FIELD_NUMBER: _ClassVar[int]
+    STARTED_S_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    metric: str
+    kind: str
+    state: str
+    scope: str
+    nodes: _containers.RepeatedScalarFieldContainer[str]
+    watchers: int
+    started_s: float
+    revision: int
+    def __init__(self, id: _Optional[str] = ..., metric: _Optional[str] = ..., kind: _Optional[str] = ..., state: _Optional[str] = ..., scope: _Optional[str] = ..., nodes: _Optional[_Iterable[str]] = ..., watchers: _Optional[int] = ..., started_s: _Optional[float] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class MetricAlarm(_message.Message):
+    __slots__ = ("metric", "kind", "hold_s")
+    METRIC_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    HOLD_S_FIELD_NUMBER: _ClassVar[int]
+    metric: str
+    kind: str
+    hold_s: float
+    def __init__(self, metric: _Optional[str] = ..., kind: _Optional[str] = ..., hold_s: _Optional[float] = ...) -> None: ...
+
+class NodeAlarms(_message.Message):
+    __slots__ = ("node", "life", "revision", "metrics")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    LIFE_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    METRICS_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    life: int
+    revision: int
+    metrics: _containers.RepeatedCompositeFieldContainer[MetricAlarm]
+    def __init__(self, node: _Optional[str] = ..., life: _Optional[int] = ..., revision: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[MetricAlarm, _Mapping]]] = ...) -> None: ...
+
+class AlarmGossip(_message.Message):
+    __slots__ = ("source", "step", "round", "members", "digest", "versions", "entries", "incidents")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    INCIDENTS_FIELD_NUMBER: _ClassVar[int]
+    source: str
+    step: int
+    round: int
+    members: bytes
+    digest: bytes
+    versions: _containers.RepeatedCompositeFieldContainer[NodeAlarms]
+    entries: _containers.RepeatedCompositeFieldContainer[NodeAlarms]
+    incidents: _containers.RepeatedCompositeFieldContainer[Incident]
+    def __init__(self, source: _Optional[str] = ..., step: _Optional[int] = ..., round: _Optional[int] = ..., members: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., versions: _Optional[_Iterable[_Union[NodeAlarms, _Mapping]]] = ..., entries: _Optional[_Iterable[_Union[NodeAlarms, _Mapping]]] = ..., incidents: _Optional[_Iterable[_Union[Incident, _Mapping]]] = ...) -> None: ...

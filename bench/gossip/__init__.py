@@ -1,0 +1,1 @@
+"""Benchmarks of aggregates and incidents on values that change."""

@@ -1,0 +1,64 @@
+"""Incidents and aggregates on three servers with identities, as far as the dashboard and its webhook."""
+
+import time
+from contextlib import AsyncExitStack
+from math import inf
+
+import pytest
+
+from agentbus import Node
+from agentbus.aggregation import Aggregator
+from agentbus.detection import Alarms
+from agentbus.membership import Membership
+from agentbus.monitoring._dashboard import _notifier
+from agentbus.security import Identity, KeyPair
+from agentbus.security.realm import Layout, Wanted, create
+from agentbus.testing import RealmCluster
+from agentbus.testing._nats_cluster import free_ports
+from tests.monitoring.dashboard.test_broker import webhook
+from tests.monitoring.dashboard.test_dashboard import opened, problems, view
+from tests.waiting import until
+
+from .test_incidents import Flag
+
+METRIC = "GET /<b>"
+KEY = f"incident/anomaly/{METRIC}"
+
+
+@pytest.mark.slow
+async def test_an_incident_is_posted_when_it_starts_grows_and_ends(tmp_path, monkeypatch):
+    realm = create(tmp_path / "realm", Layout(realm="shop"), now_s=int(time.time()), servers=3, ports=free_ports(6))
+
+    def enrolled(node, role, *names):
+        pair = KeyPair.create()
+        wanted = Wanted(key=pair.key, node=node, role=role, names=names)
+        return Identity(realm.enroll(pair, wanted, int(time.time()), 3600))
+
+    def posted():
+        return [(post["status"], post["scope"], post["error"]) for post in posts if post["key"] == KEY]
+
+    fleet = {name: (Alarms(), Aggregator()) for name in ("a", "b")}
+    async with RealmCluster(realm), webhook() as (url, posts), AsyncExitStack() as stack:
+        for name, (alarms, aggregator) in fleet.items():
+            alarms.watch(METRIC, detector=Flag(), silent_s=inf)
+            aggregator.contribute("load", 1.0)
+            identity = enrolled(name, "agent", "membership", "alarms", "aggregator")
+            await stack.enter_async_context(Node(identity=identity, agents=[Membership(), alarms, aggregator]))
+        options = {"identity": enrolled("ops", "observer"), "notify": url, "notify_resolved": True}
+        page = await stack.enter_async_context(opened(tmp_path, **options))
+        await until(lambda: all(len(each.status(METRIC).watchers) == 2 for each, _ in fleet.values()), within_s=60)
+        for number, (alarms, _) in enumerate(fleet.values()):
+            alarms.observe(METRIC, 5)
+            await until(lambda number=number: len(posted()) > number, within_s=60)
+        shown = problems(await view(page, "problems", lambda found: KEY in problems(found)))
+        assert shown[KEY]["title"] == "The metric GET /<b> is anomalous across the fleet"
+        await until(lambda: (found := fleet["a"][1].estimate("load")) and found.count == 2, within_s=60)
+        monkeypatch.setattr(_notifier, "OVER_S", 0.3)
+        for alarms, _ in fleet.values():
+            alarms.unwatch(METRIC)
+        await until(lambda: len(posted()) > 2, within_s=60)
+    assert posted()[:3] == [
+        ("firing", "node", "1 of 2 nodes: a"),
+        ("firing", "fleet", "2 of 2 nodes: a, b"),
+        ("resolved", "fleet", "2 of 2 nodes: a, b"),
+    ]

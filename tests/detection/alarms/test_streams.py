@@ -1,0 +1,99 @@
+"""What counts as an alarm on one stream."""
+
+from itertools import groupby
+from math import inf, nan, sin, tau
+from random import Random
+
+import pytest
+
+from agentbus.detection import Alarms
+from agentbus.detection._alarms._stream import WatchedStream
+from agentbus.detection.detectors import Novelty, make
+from agentbus.errors import ConfigurationError
+
+
+def kinds(values, detector=None, silent_s=None, stuck_records=None):
+    """Return the alarm after each of the values, which are 5 minutes apart."""
+    stream, found = WatchedStream(10.0, detector, 0.5, silent_s, stuck_records), []
+    for number, value in enumerate(values):
+        stream.observe(300.0 * number, value, 300.0 * number)
+        found.append(stream.poll(300.0 * number).kind)
+    return found
+
+
+def alarms(values, **options):
+    return [kind for kind, _ in groupby(kinds(values, **options)) if kind]
+
+
+def cycle():
+    rng = Random(1)
+    return [(200 + 100 * sin(tau * number / 288)) * rng.gauss(1, 0.03) for number in range(600)]
+
+
+@pytest.mark.parametrize("factor", [0.5, 1.5, 100])
+def test_each_shift_is_an_alarm_for_as_long_as_it_lasts(factor):
+    values = [value * (factor if 100 <= number % 250 < 150 else 1) for number, value in enumerate(cycle())]
+    found = kinds(values)
+    assert {*found[110:150], *found[360:400]} == {"anomaly"}
+    assert {*found[:100], *found[170:350], *found[420:]} == {""}
+
+
+def test_a_permanent_shift_becomes_normal():
+    found = kinds([value + 500 * (number > 100) for number, value in enumerate(cycle())])
+    assert (found[200], set(found[250:])) == ("anomaly", {""})
+
+
+@pytest.mark.parametrize("glitch", [nan, inf, -1e9, 0.0])
+def test_single_glitches_are_no_alarm(glitch):
+    assert alarms([glitch if number % 70 == 69 else value for number, value in enumerate(cycle())]) == []
+
+
+@pytest.mark.parametrize("start", [60, 216, 400])
+def test_a_stuck_sensor_is_one_alarm(start):
+    values = cycle()
+    values[start : start + 70] = [values[start]] * 70
+    assert alarms(values) == ["stuck"]
+    assert "stuck" not in alarms(values, stuck_records=inf)
+
+
+def test_constant_and_coarse_streams_are_not_stuck():
+    rng = Random(2)
+    assert alarms([3.0] * 300) == alarms([float(rng.random() < 0.05) for _ in range(1500)]) == []
+    assert alarms([3.0] * 30, stuck_records=20) == ["stuck"]
+
+
+def test_a_long_gap_is_silence_and_its_end_is_no_anomaly():
+    values = cycle()
+    values[110:180] = [nan] * 70
+    assert (alarms(values), alarms(values, silent_s=inf), alarms([nan] * 9)) == (["silent"], [], ["silent"])
+
+
+def test_a_chosen_detector_finds_a_spike():
+    values = [float(number % 7) for number in range(100)]
+    assert alarms([*values, 50.0, *values], detector=make("default")) == ["anomaly"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"metric": ""},
+        {"metric": "a\nb"},
+        {"threshold": 0.3},
+        {"silent_s": nan},
+        {"stuck_records": 1},
+        {"detector": Novelty},
+    ],
+)
+def test_watch_names_the_invalid_argument(options):
+    with pytest.raises(ConfigurationError, match=next(iter(options))):
+        Alarms().watch(**{"metric": "rate", **options})
+
+
+def test_unwatch_makes_room_at_the_limit_of_metrics():
+    agent = Alarms()
+    for number in range(1000):
+        agent.observe(str(number), None)
+    with pytest.raises(ConfigurationError, match="1000 metrics"):
+        agent.observe("more", 1)
+    agent.unwatch("0")
+    agent.observe("more", 1)

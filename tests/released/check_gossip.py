@@ -1,0 +1,68 @@
+"""Aggregates, shared scores and incidents beside a node of abe12dce: ``make released``."""
+
+from math import inf
+
+from structlog.testing import capture_logs
+
+from agentbus import Node
+from agentbus.aggregation import AggregationConfig, Aggregator
+from agentbus.detection import Alarms, Detection, DetectionConfig
+from agentbus.membership import Membership
+from tests.cli.commands import finish, line_with, python, start
+from tests.nats_server import NatsServer
+from tests.waiting import until
+
+from .check_rollups import RELEASE
+
+PROGRAM = """
+import sys, agentbus
+from agentbus.aggregation import AggregationConfig, Aggregator
+from agentbus.detection import Detection, DetectionConfig
+from agentbus.membership import Membership
+
+aggregator, detection = Aggregator(AggregationConfig(period_s=0.1)), Detection(DetectionConfig(watch=None))
+aggregator.contribute("load", 100.0)
+
+class Reader(agentbus.Agent):
+    @agentbus.every(0.2)
+    async def read(self, ctx):
+        detection.share("rate", 0.0, 0.25)
+        if estimate := aggregator.estimate("load"):
+            print(f"total {estimate.total:.0f}", flush=True)
+
+agentbus.run(Membership(), aggregator, detection, Reader(), url=sys.argv[1], name="old")
+"""
+
+
+async def test_new_nodes_keep_their_estimate_while_an_old_node_takes_part(tmp_path):
+    first, second = (Aggregator(AggregationConfig(period_s=0.1)) for _ in range(2))
+    first.contribute("load", 1.0)
+    second.contribute("load", 2.0)
+    alarms, detection = Alarms(), Detection(DetectionConfig(watch=None))
+    alarms.watch("rate", stuck_records=2, silent_s=inf)
+
+    def has_total(total):
+        return all((found := each.estimate("load")) and round(found.total) == total for each in (first, second))
+
+    server = NatsServer(tmp_path).start()
+    try:
+        with capture_logs() as logs:
+            async with (
+                Node(server.url, name="a", agents=[Membership(), first, alarms, detection]),
+                Node(server.url, name="b", agents=[Membership(), second]),
+            ):
+                await until(lambda: has_total(3), within_s=60)
+                async with python("-c", PROGRAM, server.url, cwd=tmp_path, env=RELEASE) as old:
+                    await until(lambda: sum("earlier release" in str(each) for each in logs) >= 2, within_s=60)
+                    first.contribute("load", 11.0)
+                    for _ in range(2):
+                        alarms.observe("rate", 7.0)
+                    await line_with(old.stdout, "total 113")
+                    assert has_total(3)
+                    await until(lambda: alarms.incidents() and detection.scores("rate"), within_s=60)
+                    words = ("ps", "--json", "--url", server.url)
+                    listed = await finish(await start("-m", "agentbus", *words, cwd=tmp_path, env=RELEASE))
+                    assert "a" in {each["node"] for each in listed.objects}
+                await until(lambda: has_total(13), within_s=60)
+    finally:
+        server.stop(kill=True)
