@@ -112,6 +112,7 @@ nav:
       - guides/gossip.md
       - guides/sites.md
       - guides/detection.md
+      - guides/incidents.md
       - guides/load-tests.md
   - Examples:
       - examples/README.md
