@@ -44,9 +44,9 @@ class GenomeOwner(Agent):
 
     In a range query, an allele covers the bases of its trimmed `REF`, which include the base before an insertion or a
     deletion. Its length is the number of bases that it adds (`INS`) or removes (`DEL`), or else replaces. A symbolic
-    allele has the type in its name, so `<CNV>` is neither `DEL` nor `DUP`. Its length comes from `SVLEN` or else from
-    `END`, and is 0 without them. It covers its `POS` and that many further bases, unless it is an insertion or a
-    breakend. `CIPOS` and `CIEND` are ignored.
+    allele has the type in its name, so `<CNV>` is neither `DEL` nor `DUP`. It reaches from `POS` to `END`. `SVLEN`
+    gives its length if `END` is missing, or if each allele of the line has its own value. A symbolic insertion or a
+    breakend covers only `POS`, and has the length 0 without `SVLEN`. `CIPOS` and `CIEND` are ignored.
 
     For GRCh37 and GRCh38, the lengths in the `##contig` lines are checked. A file is refused if a chromosome has its
     length from the other assembly, or if chromosome 1 has its length from NCBI36 or T2T-CHM13. Any other mismatch

@@ -183,11 +183,12 @@ def _table_with_ids(file: CsvFile, column: str, use_first: str, *remedies: str) 
     """Find the header. If it lacks the column with the ids, the error explains how to use a column without a name."""
     try:
         return file.table
-    except MissingColumn as error:
-        if not column or error.column != column or not any(error.header):
+    except BadInput as error:
+        missing = error.__cause__
+        if not (column and isinstance(missing, MissingColumn) and missing.column == column and any(missing.header)):
             raise
-        if not error.header[0]:
-            remedy = "give it a heading" if "1" in error.header else use_first  # A name goes before a position.
+        if not missing.header[0]:
+            remedy = "give it a heading" if "1" in missing.header else use_first  # A name goes before a position.
             remedies = (f"The first column has no name. If it has the ids, {remedy}", *remedies)
         raise BadInput(". ".join([str(error), *remedies])) from None
 
@@ -205,12 +206,13 @@ def _check_entries(entries: list[str], where: str, column: str) -> None:
 
 
 class _RowsAsPeople:
-    """Counts the people of a table without ids, in which only a repeated header or a total can be noticed."""
+    """Counts the people of a table without ids, and checks for rows that are not people."""
 
     def __init__(self, table: Table) -> None:
         self._header = [folded(cell) for cell in table.header]
         self._count = 0
         self._last = Row(0, [])
+        self._without_values: list[int] = []
 
     def __len__(self) -> int:
         return self._count
@@ -220,12 +222,16 @@ class _RowsAsPeople:
         repeats = all(folded(cell) == heading for cell, heading in zip(row.cells, self._header, strict=True))
         if repeats and not all(map(NUMBER.fullmatch, self._header)):  # Numbered headings may equal a real row.
             raise ValueError("the header is repeated. Delete this row")
+        if all(_is_missing(cell, MARKERS) for cell in row.cells):
+            self._without_values.append(row.line)
         self._count, self._last = self._count + 1, row
         return str(row.line)
 
     def doubts(self) -> Iterator[str]:
-        """Warn of a last row that may not be a person."""
-        return _footer_warning(folded(" ".join(self._last.cells)), self._last.line)
+        """Warn of rows that may not be people."""
+        if lines := self._without_values:
+            yield f"{len(lines):,} of the rows have only missing values, but count as people. Check line {lines[0]}"
+        yield from _footer_warning(folded(" ".join(self._last.cells)), self._last.line)
 
 
 class _People:

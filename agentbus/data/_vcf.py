@@ -262,18 +262,21 @@ def _line_carriers(cells: list[str], chromosome: str, doubts: Counter[str]) -> I
         elif not _SYMBOLIC.fullmatch(alternate):
             doubts[_OTHER_LETTERS] += 1
         elif alternate.upper() not in _NO_VARIANT:
-            allele = Allele(chromosome, start, "", alternate.upper(), _symbolic_length(info, index, int(position)))
+            allele = Allele(chromosome, start, "", alternate.upper())
+            allele = allele._replace(symbolic_length=_symbolic_length(allele, index, info))
             doubts[_NO_END] += not allele.length and allele.variant_type not in _AT_ONE_BASE
             yield allele, samples
 
 
-def _symbolic_length(info: str, index: int, position: int) -> int:
+def _symbolic_length(allele: Allele, index: int, info: str) -> int:
     """Return the length of the symbolic allele with this number, or 0 if the column INFO does not give it."""
     fields = {key: value for key, _, value in (entry.partition("=") for entry in info.split(";"))}
     lengths, end = fields.get("SVLEN", "").split(","), fields.get("END", "")
     length = lengths[min(index, len(lengths)) - 1]
     own = abs(int(length)) if _INTEGER.fullmatch(length) else 0
-    return own or (max(0, int(end) - position) if _INTEGER.fullmatch(end) else 0)
+    if allele.variant_type in _AT_ONE_BASE or not _INTEGER.fullmatch(end) or (own and len(lengths) > 1):
+        return own
+    return max(0, int(end) - allele.start - 1) or own  # Before VCF 4.4, SVLEN is the change in length, not the extent.
 
 
 @lru_cache(1024)

@@ -32,8 +32,8 @@ _HEADER_LINES = 20
 _WRAPPED_NAMED = 10
 
 
-class MissingColumn(BadInput):
-    """No line has all required columns.
+class MissingColumn(LookupError):
+    """The cause of the `BadInput` for a file in which no line has all required columns.
 
     Attributes:
         column: the first required column that the likely header lacks.
@@ -104,7 +104,8 @@ class Table:
             if header and not first:
                 raise BadInput(f"{name} has no line {header}. Correct `header`")
             if wanted is not None:
-                raise self._missing(first, wanted, above + 1)
+                missing = self._missing(first, wanted, above + 1)
+                raise BadInput(str(missing)) from missing
             self.header = _cells(first[:1], self.separator)
         self.skipped, self.header_end = above + start, above + start + count
         self._rest = chain(first[start + count :], lines)

@@ -69,11 +69,11 @@ async def test_range_needs_one_allele_with_enough_carriers_that_meets_all_filter
 async def test_range_finds_structural_variants_also_from_the_cache(tmp_path):
     first = owner(
         tmp_path,
-        "2 1000 C <DEL:ME> CIEND=-5,5;END=1500 1 0 0",
+        "2 1000 C <DEL:ME> CIEND=-5,5;END=1500;SVLEN=-480 1 0 0",
         "2 1000 N <DEL:ME> SVLEN=-500 0 1 0",
         "2 1000 C <DEL:ME> END=1900 0 0 1",
-        "2 2000 C <CN0>,<CN2> SVLEN=100,300 1/2 2 0",
-        "2 3000 C <INS> SVLEN=500 1 1 0",
+        "2 2000 C <CN0>,<CN2> SVLEN=100,300;END=2300 1/2 2 0",
+        "2 3000 C <INS> SVLEN=500;END=3001 1 1 0",
         "2 4000 C C]3:77] . 1 1 0",
         "2 5000 C *,<NON_REF> END=5900 1/2 1/2 0",
         "2 6000 C <INV> END=. 1 1 0",

@@ -78,6 +78,8 @@ def test_table_without_ids_is_checked_for_headers_and_totals(tmp_path):
         read(tmp_path, "town,age\nUlm,30\ntown,age\n", **WITHOUT_IDS)
     (warning,) = read(tmp_path, "town,age\nUlm,30\nTotal,30\n", **WITHOUT_IDS).summary.warnings
     assert "line 3 counts as a person" in warning
+    (warning,) = read(tmp_path, "town,age\n-,-\nUlm,30\n", **WITHOUT_IDS).summary.warnings
+    assert "Check line 2" in warning
 
 
 @pytest.mark.parametrize(
