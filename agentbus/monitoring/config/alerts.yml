@@ -400,6 +400,13 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's agents get less work, or none, until the fault is healed."
           remedy: "Follow the healing progress on the Nodes page, or with agentbus heal."
+      - alert: AgentbusMetricIncident
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"incident\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The title says whether one node, several nodes or the fleet is affected."
+          remedy: "Check the listed nodes. If the fleet is affected, look for a shared cause, such as a release."
       - alert: AgentbusAgentGivenUp
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"given_up\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
