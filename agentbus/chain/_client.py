@@ -39,6 +39,8 @@ RESEND_S = 5.0
 """Seconds after which a transaction that is in no block is sent again."""
 STUCK_S = 15.0
 """Seconds after which a transaction that is in no block gets a higher fee."""
+STEADY_SEARCHES = 8
+"""The successful searches for events after which a range that the endpoint has refused is tried again."""
 SEARCH_FAILURES = 8
 """The failures in a row after which a search for events gives up on an unavailable endpoint."""
 
@@ -436,15 +438,20 @@ class DeployedContract:
         )
 
     async def events(self, topics: list[bytes], first: int) -> list[bytes]:
-        """Return the data of all matching events from block `first` on."""
+        """Return the data of all matching events from block `first` on.
+
+        Endpoints limit the range, the duration or the size of a search, each with its own error. A refusal may thus be
+        caused by one busy block, so it narrows only the next few searches.
+        """
         ask, eth = self.chain._rpc.ask, self.chain._eth
         last: int = await ask(eth.block_number)
         found: list[bytes] = []
         span, wanted = last - first + 1, {"address": self.address, "topics": [f"0x{each.hex()}" for each in topics]}
-        widest, failures = span, 0
+        accepted = steady = failures = 0
         while first <= last:
+            span = min(span, last - first + 1)
             try:
-                logs = await ask(eth.get_logs({**wanted, "fromBlock": first, "toBlock": min(last, first + span - 1)}))
+                logs = await ask(eth.get_logs({**wanted, "fromBlock": first, "toBlock": first + span - 1}))
             except ChainUnavailable:
                 if (failures := failures + 1) == SEARCH_FAILURES:
                     raise
@@ -454,8 +461,9 @@ class DeployedContract:
             except ChainFailed:
                 if span == 1:
                     raise
-                span = widest = max(1, span // 4)  # Public endpoints limit the range, each with its own error.
+                span, steady = accepted if 0 < accepted < span else max(1, span // 4), STEADY_SEARCHES
                 continue
             found += [bytes(log["data"]) for log in logs]
-            first, span, failures = first + span, min(widest, 2 * span), 0
+            first, accepted, steady, failures = first + span, span, max(0, steady - 1), 0
+            span = span if steady else 2 * span
         return found

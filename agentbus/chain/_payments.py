@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from math import ceil, inf
-from pathlib import Path
 
 from .._concurrency._backoff import backoff_s
 from .._lowlevel import Speaker
@@ -20,6 +19,7 @@ from ..hire import Listing, Payee, Payment, TabTerms
 from ..hire._model import check_amount
 from ..hire._refusals import refused
 from ._client import Chain, check_seconds
+from ._open_tabs import subfolder, totals_folder
 from ._payment_channels import ChannelState, TabsContract
 from ._settlement import Settlement
 from ._signed_totals import SignedTotals, TabRecord
@@ -128,7 +128,7 @@ class ChainPayments:
         self._tick_wei = check_amount("tick_wei", tick_wei, 1)
         self._chain = chain
         self._key = chain._key
-        self._folder = Path(f"{self._key.path}.tabs" if folder is None else folder).absolute()
+        self._folder = totals_folder(chain, folder)
         self._chain_id = 0
         self._settlement: Settlement | None = None
 
@@ -144,6 +144,9 @@ class ChainPayments:
         return self._contract.name(tab.payer, tab.id)
 
     # -- the buyer -------------------------------------------------------------------------------------------------
+
+    def _method_name(self) -> str:
+        return f"contract {self._contract.address}, account {self._key.address}, tick_wei {self._tick_wei}"
 
     async def _check_ledger(self, seller: str, wanted: str) -> None:
         if wanted != (ledger := await self._ledger()):
@@ -172,6 +175,8 @@ class ChainPayments:
 
     async def pay(self, speaker: Speaker, tab: TabTerms, previous: Payment, total: int) -> Payment:
         """See `Payments.pay`. It signs the total, and does not use the chain."""
+        if not self._chain_id:  # An earlier process has opened the tab.
+            await self._check_ledger(tab.seller, tab.payee.ledger)
         return Payment(previous.number + 1, total, self._key.sign(self._digest(tab, total)))
 
     # -- the seller ------------------------------------------------------------------------------------------------
@@ -180,7 +185,7 @@ class ChainPayments:
         """See `Payments.payee`. The seller needs coins for transaction fees, and write access to `folder`."""
         ledger = await self._ledger()
         await self._chain._check_gas(SETTLE_GAS)
-        folder = self._folder / f"{self._chain_id}-{self._contract.address}-{self._key.address}"
+        folder = self._folder / subfolder(self._contract, self._chain_id)
         try:
             self._settlement = self._settlement or Settlement(self._contract, SignedTotals(folder))
         except OSError as error:

@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, UnknownTab, error_text
@@ -22,6 +23,9 @@ from ..hire._refusals import refused
 from ..hire._seller import LAPSE_S
 from ._payment_channels import RELEASE_GAS, ChannelState, TabsContract
 from ._signed_totals import SignedTotals, TabRecord
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 # pyright: reportPrivateUsage=false
 
@@ -106,7 +110,7 @@ class Settlement:
             elif not self.folder.claim(name):
                 return
             try:
-                await self._settle(ctx, name, stop_at, release=release)
+                await self.settle(ctx.log, name, stop_at, release=release)
             finally:
                 self.folder.unclaim(name)
         except (AgentBusError, OSError) as error:  # One bad tab must not block the others.
@@ -147,8 +151,8 @@ class Settlement:
         self._next_search = {name: at for name, at in self._next_search.items() if at > now}
         return [name for name in due if name not in self._next_search]
 
-    async def _settle(self, ctx: Context, name: bytes, stop_at: float | None, *, release: bool) -> None:
-        """Collect the total and release the rest. Steps that have already run are skipped."""
+    async def settle(self, log: FilteringBoundLogger, name: bytes, stop_at: float | None, *, release: bool) -> None:
+        """Collect the total of a claimed tab, and release the rest. Steps that have already run are skipped."""
         contract, record, wait = self._contract, self.folder.record(name), stop_at is None
         if release and record is not None and not record.closed:
             with suppress(OSError):  # A full disk must not keep the coins locked. It cannot take a total either.
@@ -166,11 +170,9 @@ class Settlement:
             if not await self._is_undone(state, total):
                 await self._retire(name, record.settled)
                 return
-            ctx.log.warning(
-                "a chain reorganization undid a settlement, so the tab is settled again", tab=f"0x{name.hex()}"
-            )
+            log.warning("a chain reorganization undid a settlement, so the tab is settled again", tab=f"0x{name.hex()}")
         if total > state.amount:
-            ctx.log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
+            log.error("a tab was reclaimed before it was collected", buyer=state.buyer, wei=total - state.collected)
         elif total > state.collected:
             async with self._unless(name, lambda later: later.collected >= total):
                 await contract.collect(name, total, signature, wait=wait)
@@ -181,7 +183,7 @@ class Settlement:
             return
         if state.seller == contract.chain.address and state.amount > max(total, state.collected):
             async with self._unless(name, _is_empty):
-                await self._release(ctx, name, state.buyer, wait=wait)
+                await self._release(log, name, state.buyer, wait=wait)
         if stop_at is None or await self._reaches(name, _is_empty, stop_at):
             await self._retire(name, time.time() if state.expiry else 0.0)
 
@@ -221,7 +223,7 @@ class Settlement:
                     await asyncio.sleep(0.25)
         return False
 
-    async def _release(self, ctx: Context, name: bytes, buyer: str, *, wait: bool) -> None:
+    async def _release(self, log: FilteringBoundLogger, name: bytes, buyer: str, *, wait: bool) -> None:
         """Return the rest. A buyer's account may run code at the seller's expense, so it gets one cheap attempt."""
         if not await self._contract.chain._code(buyer):
             await self._contract.send("release", name, wait=wait)
@@ -231,9 +233,7 @@ class Settlement:
         except ChainUnavailable:
             raise
         except ChainFailed as error:
-            ctx.log.warning(
-                "a tab was not released, so its buyer must reclaim it", buyer=buyer, error=error_text(error)
-            )
+            log.warning("a tab was not released, so its buyer must reclaim it", buyer=buyer, error=error_text(error))
 
 
 def _is_empty(state: ChannelState) -> bool:

@@ -59,8 +59,8 @@ COMMAND_GROUPS = {
         "budget": "show language-model spending, and free stale budget reservations",
         "approve": "list the calls that need human approval, and approve or reject them",
         "vote": "list open proposals, vote on them, and verify decisions",
-        "hire": "list the services that agents offer for a price",
-        "chain": "deploy smart contracts on a blockchain, and reclaim unspent coins",
+        "hire": "list paid services, or show an account's balance and statement",
+        "chain": "deploy smart contracts, list open tabs, and collect or reclaim coins",
     },
     "Work with files and data": {
         "content": "store, share and download files of any size",

@@ -19,9 +19,10 @@ from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import retry
 from .._concurrency._tasks import spawn
 from .._lowlevel import Speaker
-from ..errors import AgentBusError, NoResponders, SchemaMismatch, UnknownTab
+from ..errors import AgentBusError, NoResponders, Refused, SchemaMismatch, UnknownTab
 from ._codec import ConfirmTab, TabConfirmed, TabUpdate
-from ._model import Payment, TabTerms
+from ._job_journal import JobJournal
+from ._model import MAX_AMOUNT, Payment, TabTerms
 from ._payments import ChannelPayments, Payments
 from ._refusals import refused
 
@@ -50,6 +51,7 @@ class BuyerTab:
 
     Args:
         channel: The payment method, if the seller acknowledges the totals of this tab.
+        journal: Records each payment before it starts.
 
     Attributes:
         total: The price of all parts that were counted.
@@ -65,7 +67,13 @@ class BuyerTab:
     """
 
     def __init__(
-        self, speaker: Speaker, payments: Payments, terms: TabTerms, credit: int, channel: ChannelPayments | None
+        self,
+        speaker: Speaker,
+        payments: Payments,
+        terms: TabTerms,
+        credit: int,
+        channel: ChannelPayments | None,
+        journal: JobJournal | None,
     ) -> None:
         self.terms = terms
         self.total = self.arrived = self.calls = 0
@@ -82,6 +90,20 @@ class BuyerTab:
         self._wanted = 0  # the total that must be paid, whatever the size of the debt
         self._paying = 0  # the total of the payment that is under way
         self._stopped = False
+        self._journal = journal
+        self._interrupted = 0  # the total of a payment that an earlier process has started
+
+    def resume(self, confirmed: Payment, paying: int, total: int) -> None:
+        """Take over the bill of an earlier process, and end all its calls."""
+        self.payment = self._sent = confirmed
+        self._interrupted, self.total, self.calls = paying, total, MAX_AMOUNT
+
+    @property
+    def settled(self) -> bool:
+        """Whether a later process could neither pay nor release anything on this tab."""
+        if self._channel is None:
+            return not self.unconfirmed
+        return self.closed or (isinstance(self.failure, Refused) and self.failure.reason == "settled")
 
     @property
     def unconfirmed(self) -> int:
@@ -137,8 +159,10 @@ class BuyerTab:
         return self._channel is not None and self.ended and not self.closed and not self.reading
 
     async def _transfer(self) -> None:
-        self._paying = self.total
-        self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, self.total))
+        total = self._paying = self._interrupted if self._interrupted > self._sent.total else self.total
+        if self._journal is not None:
+            await self._journal.paying(self.terms.id, self._sent, total)
+        self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, total))
         if self._channel is None:
             self.payment = self._sent
         await self.report()  # It reaches all processes of the seller, and also a process that is stopping.

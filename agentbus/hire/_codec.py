@@ -36,6 +36,7 @@ __all__ = [
     "TabUpdate",
     "read_listings",
     "read_tag",
+    "same_prices",
     "write_price",
     "write_tag",
 ]
@@ -43,6 +44,11 @@ __all__ = [
 
 def write_price(price: Tariff | Listing) -> HirePrice:
     return HirePrice(call=price.call, part=price.part, byte=price.byte, credit=price.credit)
+
+
+def same_prices(own: Tariff | Listing, asked: HirePrice) -> bool:
+    """Whether a call costs the same. The credit determines only when the buyer pays."""
+    return (own.call, own.part, own.byte) == (asked.call, asked.part, asked.byte)
 
 
 def read_listings(agent: str, reply: HireListings) -> list[Listing]:

@@ -17,6 +17,7 @@ from .._concurrency._tasks import spawn
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ChainFailed
 from ..runtime._node import Node
+from ._job_journal import JobJournal
 from ._model import Listing
 from ._payments import Payments
 from ._tab import Tab
@@ -36,14 +37,22 @@ class JobTabs:
 
     Attributes:
         locks_funds: Whether a provider needs `fund` before it can get work.
+        offers: The listing of each provider that has joined the job.
     """
 
     def __init__(
-        self, speaker: Node | Context, offers: dict[str, Listing], size: int, limit: int, payments: Payments | None
+        self,
+        speaker: Node | Context,
+        size: int,
+        limit: int,
+        payments: Payments | None,
+        journal: JobJournal | None = None,
     ) -> None:
         self.locks_funds = bool(getattr(payments, "locks_funds", False))
         self._speaker = speaker
-        self._offers = offers
+        self.offers: dict[str, Listing] = {}
+        self.journal = journal
+        self._paid_earlier = 0
         self._size = size
         self._limit = self._free = limit
         self._payments = payments
@@ -53,12 +62,39 @@ class JobTabs:
 
     @property
     def paid(self) -> int:
-        return sum(tab.paid for tab in (*self._current.values(), *self._closing))
+        return self._paid_earlier + sum(tab.paid for tab in (*self._current.values(), *self._closing))
 
     @property
     def locked(self) -> int:
         """The unspent ticks in closed tabs that were not released."""
         return sum(tab.limit - tab._spent for tab in self._unreleased)
+
+    def settle_earlier_attempts(self, cheats: list[str]) -> None:
+        """Start to pay and close the tabs that the journal shows as open."""
+        for stored in self.journal.tabs.values() if self.journal else ():
+            if stored.opening is None:
+                self._paid_earlier += stored.confirmed.total
+                self._free -= stored.confirmed.total
+                continue
+            listing, terms, acknowledged = stored.opening
+            tab = self._new_tab(listing, max(1, terms.limit))
+            tab._spent = stored.paying if listing.agent in cheats else stored.bill
+            tab._tabs[terms.id] = tab._buyer_tab(terms, listing.credit, acknowledged=acknowledged)
+            tab._tabs[terms.id].resume(stored.confirmed, stored.paying, tab._spent)
+            self._close(tab)
+            if self.locks_funds and stored.bill:  # An unused tab may have locked nothing, and never show a release.
+                self._free -= tab.limit
+                self._unreleased.append(tab)
+
+    def join(self, listing: Listing) -> None:
+        """Use this listing for the further runs at an idle provider."""
+        self._retire(listing.agent)
+        self.offers[listing.agent] = listing
+
+    def _new_tab(self, listing: Listing, limit: int) -> Tab:
+        tab = Tab(self._speaker, listing, limit, self._payments)
+        tab._journal = self.journal
+        return tab
 
     def ready(self, name: str) -> bool:
         """Whether a provider can be paid for another run."""
@@ -66,12 +102,12 @@ class JobTabs:
 
     def allocate(self, name: str) -> Tab | None:
         """Set a share aside, and return its tab for `fund`. Returns None if too little of the limit is free."""
-        price = price_of(self._offers[name])
-        runs = min(max(1, self._limit // (2 * len(self._offers) * price)), self._size, self._free // price)
-        if not runs:
+        price = price_of(self.offers[name])
+        runs = min(max(1, self._limit // (2 * len(self.offers) * price)), self._size, self._free // price)
+        if runs < 1:
             return None
         self._free -= runs * price
-        tab = Tab(self._speaker, self._offers[name], runs * price, self._payments)
+        tab = self._new_tab(self.offers[name], runs * price)
         tab._reopens = False
         return tab
 
@@ -92,7 +128,7 @@ class JobTabs:
     async def tab(self, name: str) -> Tab:
         """Return the tab for a run at a provider that is `ready`."""
         if name not in self._current:
-            self._current[name] = Tab(self._speaker, self._offers[name], self._limit, self._payments)
+            self._current[name] = self._new_tab(self.offers[name], self._limit)
             await self._current[name]._open()
         return self._current[name]
 
@@ -100,9 +136,12 @@ class JobTabs:
         """Close a provider's tab if its share is spent, or if the tab is of no more use."""
         tab = self._current.get(name)
         if self.locks_funds and tab is not None and (retire or tab._spent >= tab.limit):
-            del self._current[name]
+            self._retire(name)
+
+    def _retire(self, name: str) -> None:
+        if (tab := self._current.pop(name, None)) is not None:
             self._close(tab)
-            if tab._spent < tab.limit:
+            if self.locks_funds and tab._spent < tab.limit:
                 self._unreleased.append(tab)
 
     def stop_paying(self, name: str) -> None:
@@ -110,7 +149,17 @@ class JobTabs:
             self._current[name]._stop_paying()
 
     def _close(self, tab: Tab) -> None:
-        self._closing[tab] = spawn(tab._close(), f"close the tab with {tab.listing.agent}", expected=Exception)
+        self._closing[tab] = spawn(
+            self._pay_and_record(tab), f"close the tab with {tab.listing.agent}", expected=Exception
+        )
+
+    async def _pay_and_record(self, tab: Tab) -> None:
+        try:
+            await tab._close()
+        finally:
+            for each in tab._tabs.values():
+                if self.journal is not None and each.settled:
+                    self.journal.closed(each.terms.id, each.payment.total)
 
     async def take_back(self) -> bool:
         """Close all tabs while no run is under way. Return whether a provider has released unspent funds."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
@@ -20,7 +20,7 @@ TRUSTED = 10
 """The number of correct results after which only a sample of a provider's results is checked."""
 LEAST_SHARE = 1 / 20
 STRAGGLER = 3.0
-"""A run that takes this many times the median is also given to another provider."""
+"""A run that takes this many times the median is overdue. Its chunk gets a spare copy when no new chunk is waiting."""
 MIN_STRAGGLER_S = 1.0
 """Shorter runs are never repeated, because ordinary jitter would make the buyer pay twice."""
 MAX_AHEAD = 8
@@ -37,6 +37,7 @@ class ChunkProgress(Generic[V]):
     Attributes:
         results: The result of each provider that is not known to cheat.
         running: The providers that run the chunk, and whether each of these runs is overdue.
+        spare: The provider that is running the spare copy, if any.
         failures: The number of failed runs of each provider.
         check: Whether two providers must agree.
         witnesses: The providers that agree on the result. It is empty while the result is unchecked.
@@ -45,6 +46,7 @@ class ChunkProgress(Generic[V]):
     results: dict[str, V] = field(default_factory=dict[str, V])
     running: dict[str, bool] = field(default_factory=dict[str, bool])
     failures: Counter[str] = field(default_factory=Counter[str])
+    spare: str | None = None
     check: bool = False
     witnesses: set[str] = field(default_factory=set[str])
 
@@ -57,9 +59,18 @@ class ChunkProgress(Generic[V]):
         return self.results[next(iter(self.witnesses or self.results))]
 
     @property
+    def wanted(self) -> int:
+        """The number of further results that the chunk needs, if they all agree."""
+        return 0 if self.done else 2 if self.check and not self.results else 1
+
+    @property
     def needs_run(self) -> bool:
-        wanted = 2 if self.check and not self.results else 1
-        return not self.done and sum(not overdue for overdue in self.running.values()) < wanted
+        return len(self.running) < self.wanted
+
+    @property
+    def needs_spare(self) -> bool:
+        has_spare = self.spare is not None and len(self.running) > self.wanted
+        return not has_spare and sum(not overdue for overdue in self.running.values()) < self.wanted
 
 
 class CheckedJob(Generic[V]):
@@ -95,7 +106,7 @@ class CheckedJob(Generic[V]):
         self.cheats: list[str] = []
         self.pending: dict[int, None] = {}
         self.spent = self.runs = 0
-        self._prices = prices
+        self._prices = dict(prices)
         self._limit = limit
         self._record = record
         self._adaptive = adaptive
@@ -104,11 +115,30 @@ class CheckedJob(Generic[V]):
         self._busy: dict[str, tuple[int, float]] = {}
         self._streaks: dict[str, list[int]] = {name: [] for name in prices}  # the chunks that it failed in a row
         self._absent: set[str] = set()
+        self._sampled: set[str] = set()  # the providers whose current run was chosen for a check
         self._durations: list[float] = []
 
     @property
     def done(self) -> bool:
         return self._started == len(self.chunks) and not self.pending
+
+    def join(self, provider: str, price: int) -> None:
+        """Add a provider that is idle and not a cheat."""
+        self.active[provider] = None
+        self._prices[provider] = price
+        self._streaks[provider] = []
+
+    def restore(self, runs: Iterable[tuple[int, str, V, bool, float]], spent: int) -> None:
+        """Replay earlier attempts. A run is a chunk's index, the provider, its result, `checks`, and the seconds."""
+        record, self._record = self._record, dict[str, int]()  # The record may already count these results.
+        for index, provider, result, check, duration_s in runs:
+            self.pending |= dict.fromkeys(range(self._started, index + 1))
+            self._started = max(self._started, index + 1)
+            self._add_result(index, provider, result, duration_s, check=check)
+        for provider, right in self._record.items():
+            if provider not in record or provider in self.cheats:
+                record[provider] = right
+        self._record, self.spent = record, spent
 
     def assign(self, provider: str, now: float) -> int | None:
         """Start a run at a provider, and return the chunk's index. Returns None if there is no work for it."""
@@ -121,12 +151,20 @@ class CheckedJob(Generic[V]):
             self._started += 1
             self.pending[index] = None
         chunk, right = self.chunks[index], self._record.get(provider, 0)
+        if not chunk.needs_run:
+            chunk.spare = provider
         if not self._adaptive or right < TRUSTED or self._random() < max(LEAST_SHARE, 2 / right):
-            chunk.check = True
+            self._sampled.add(provider)
+            # A spare copy is checked only if it delivers. Otherwise the job would have to wait for it.
+            chunk.check = chunk.check or chunk.spare != provider
         chunk.running[provider] = False
         self._busy[provider] = index, now
         self.spent += self._prices[provider]
         return index
+
+    def checks(self, provider: str) -> bool:
+        """Whether the result of a provider's current run needs a second provider."""
+        return provider in self._sampled or self.chunks[self._busy[provider][0]].check
 
     def affordable(self, provider: str) -> bool:
         """Whether the limit allows another run at a provider."""
@@ -135,14 +173,15 @@ class CheckedJob(Generic[V]):
     def work_for(self, provider: str) -> int | None:
         """Return the chunk that a provider should run next, if the limit allows."""
         for index in self._candidates(provider):
-            if self.chunks[index].needs_run and self._may_run(provider, index) and self._preferred(provider, index):
+            if self._may_run(provider, index) and self._preferred(provider, index):
                 return index
         return None
 
     def _candidates(self, provider: str) -> Iterator[int]:
-        yield from self.pending
-        ahead = sum(provider in self.chunks[index].results for index in self.pending)
-        if self._started < len(self.chunks) and ahead < MAX_AHEAD:
+        yield from (index for index in self.pending if self.chunks[index].needs_run)
+        if self._started == len(self.chunks):
+            yield from (index for index in self.pending if self.chunks[index].needs_spare)
+        elif sum(provider in self.chunks[index].results for index in self.pending) < MAX_AHEAD:
             yield self._started
 
     def _may_run(self, provider: str, index: int) -> bool:
@@ -211,25 +250,33 @@ class CheckedJob(Generic[V]):
 
     def finished(self, provider: str, result: V, now: float, *, doubtful: bool = False) -> int:
         """End a run with its result, and return the chunk's index. A `doubtful` result is always checked."""
+        check = doubtful or self.checks(provider)
         index, began = self._end_run(provider)
-        self.runs += 1
         self._absent.discard(provider)
-        if provider in self.cheats:
-            return index
-        insort(self._durations, now - began)
         self._streaks[provider].clear()
-        chunk = self.chunks[index]
-        chunk.results[provider] = result
-        chunk.check = chunk.check or doubtful or len(chunk.results) > 1
-        for cheat in list(self._compare(chunk)):
-            self._exclude(cheat)
-        self._update(index)
+        self._add_result(index, provider, result, now - began, check=check)
         self._drop_failing()
         return index
 
+    def _add_result(self, index: int, provider: str, result: V, duration_s: float, *, check: bool) -> None:
+        self.runs += 1
+        if provider in self.cheats:
+            return
+        insort(self._durations, duration_s)
+        chunk = self.chunks[index]
+        chunk.results[provider] = result
+        chunk.check = chunk.check or check or len(chunk.results) > 1
+        for cheat in list(self._compare(chunk)):
+            self._exclude(cheat)
+        self._update(index)
+
     def _end_run(self, provider: str) -> tuple[int, float]:
         index, began = self._busy.pop(provider)
-        del self.chunks[index].running[provider]
+        chunk = self.chunks[index]
+        del chunk.running[provider]
+        if chunk.spare == provider:
+            chunk.spare = None
+        self._sampled.discard(provider)
         return index, began
 
     def _compare(self, chunk: ChunkProgress[V]) -> Iterator[str]:

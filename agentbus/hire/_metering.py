@@ -27,6 +27,7 @@ from ._codec import (
     TabOpened,
     TabUpdate,
     read_tag,
+    same_prices,
     write_price,
 )
 from ._model import Tariff
@@ -250,7 +251,7 @@ async def _open_tab(agent: Agent, asked: OpenTab, ctx: Context) -> TabOpened:
         raise refused("no tab", "only agents and nodes can open a tab. Use agentbus.hire.hire")
     if tariff is None:
         raise refused("new price", f"{ctx.me!r} has no priced behavior {asked.behavior!r}. {again}")
-    if asked.price != write_price(tariff):
+    if not same_prices(tariff, asked.price):
         raise refused("new price", f"{ctx.me}.{asked.behavior} has a new price: {tariff}. {again}")
     payee = seller.payee
     any_account = asked.payer and seller.channel is not None  # Each machine of a seller has its own key.

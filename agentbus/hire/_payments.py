@@ -91,6 +91,10 @@ class ChannelPayments(Payments, Protocol):
     The seller records each tab before the buyer locks anything, so any later process of the seller can end the tab.
     """
 
+    def _method_name(self) -> str:
+        """Return a string that differs if this object cannot pay the tabs that another one has opened."""
+        ...
+
     async def _propose(self, listing: Listing, limit: int) -> tuple[str, int]:
         """Check that the buyer can open a tab. Return the payer, and the seconds for which the funds will be locked."""
         ...
@@ -207,6 +211,16 @@ class EscrowPayments:
                 "Give the seller an account of its own, with `payments = EscrowPayments(account=...)`",
                 reason=Reason.NOT_YOURS,
             )
+
+
+def method_name(payments: Payments | None) -> str:
+    """Name a buyer's payment method, so that a later process can check that it continues a tab in the same way."""
+    payments = payments or EscrowPayments()
+    if isinstance(payments, EscrowPayments):
+        return f"ledger {payments.ledger}"
+    if isinstance(payments, ChannelPayments):
+        return payments._method_name()  # pyright: ignore[reportPrivateUsage]
+    return type(payments).__name__
 
 
 def _transaction(tab: TabTerms, number: int) -> str:

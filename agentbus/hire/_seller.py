@@ -154,7 +154,8 @@ class Seller:
                 except AgentBusError:
                     del debtor.tabs[terms.id]
                     raise
-        return TabOpened(id=tab.terms.id, secret=tab.terms.secret, account=self.payee.account if tab.recorded else "")
+        account = self.payee.account if tab.recorded else ""
+        return TabOpened(id=tab.terms.id, secret=tab.terms.secret, account=account, credit=tariff.credit)
 
     async def _record(self, tab: SellerTab, payer: str, lasts_s: int | None = None) -> None:
         if self.channel is not None and not tab.recorded:

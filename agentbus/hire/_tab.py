@@ -7,7 +7,7 @@ counted against the limit before the caller gets it, and only counted parts are 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any, Generic, Self, TypeVar, overload
@@ -31,8 +31,10 @@ from ..errors import (
     UnknownTab,
 )
 from ..transports._interface import Subscription
-from ._buyer import BuyerTab
-from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
+from ._buyer import QUICK_ATTEMPTS, BuyerTab
+from ._codec import OpenTab, PaymentDue, TabOpened, same_prices, write_price, write_tag
+from ._job_journal import JobJournal
+from ._listings import listings
 from ._model import Listing, Payee, TabTerms, check_amount
 from ._payments import ChannelPayments, EscrowPayments, Payments
 from ._refusals import refused
@@ -48,6 +50,8 @@ RELEASE_S = 15.0
 """Seconds for which a seller that has been paid is asked to release the rest of the locked funds."""
 ATTEMPTS = 200
 """How often a call is sent before it must have reached a process that has its tab."""
+OTHER_PROCESS_S = 5.0
+"""Seconds for which a refused listing is offered again, because another process of the seller may still accept it."""
 REPORT_EVERY = 1024
 """The number of calls after which an update is sent even if nothing is due, so that the seller can forget them."""
 
@@ -70,6 +74,9 @@ async def hire(
     `Tab`, and `limit` and `Tab.paid` cover both tabs. The same happens if a call reaches another process of the seller,
     which returns its existing tab if it has one. A call to a seller with n processes is therefore sent about n times,
     so give each process of a busy seller its own agent name.
+
+    A change of `credit` does not invalidate a listing. During a rolling update that changes a price or the account,
+    calls go to the processes that match the listing, and are refused only when no such process is left.
 
     A `Refused` error has one of these values in `reason`, which is empty if the handler itself has refused. Only the
     first three are `retryable`.
@@ -143,6 +150,7 @@ class Tab:
         self._payments = payments or EscrowPayments()
         self._channel = self._payments if isinstance(self._payments, ChannelPayments) else None
         self._reopens = True  # whether another tab may follow the first one
+        self._journal: JobJournal | None = None
         self._spent = 0
         self._reserved = 0  # the least price of the calls that wait for their first part
         self._tabs: dict[str, BuyerTab] = {}
@@ -225,10 +233,16 @@ class Tab:
             SchemaMismatch: The behavior streams its reply.
             AgentBusError: The errors of `stream`.
         """
+        return await self._single(self.stream(what, reply, timeout_s=timeout_s, budget=budget))
+
+    async def _single(self, answer: TabAnswer[R], store: Callable[[R, str], None] | None = None) -> R:
+        """Return the only part of a reply. `store` receives it and its tab's id before its payment can start."""
         if self.listing.parts:
             raise SchemaMismatch(f"{self.listing.agent}.{self.listing.behavior} streams its reply. Use `tab.stream`")
-        async with self.stream(what, reply, timeout_s=timeout_s, budget=budget) as answer:
+        async with answer:
             async for part in answer:
+                if store is not None and answer._on is not None:
+                    store(part, answer._on.terms.id)
                 return part
         raise SchemaMismatch(f"{self.listing.agent}.{self.listing.behavior} sent no reply")
 
@@ -271,7 +285,7 @@ class Tab:
         )
         if self._channel is not None:
             asked.payer, asked.lasts_s = await self._channel._propose(listing, left)
-        opened = await self._speaker.request(asked, TabOpened, to=listing.agent)
+        opened = await self._request_tab(asked)
         if (tab := self._tabs.get(opened.id)) is not None:
             tab.replicated = True
             return tab
@@ -284,8 +298,10 @@ class Tab:
             payee=Payee(listing.ledger, opened.account or listing.account),
             limit=left,
         )
-        channel = self._channel if opened.account else None
-        tab = BuyerTab(self._payer, self._payments, replace(terms, payer=asked.payer), listing.credit, channel)
+        credit, acknowledged = opened.credit or asked.price.credit, bool(opened.account)
+        tab = self._buyer_tab(replace(terms, payer=asked.payer), credit, acknowledged=acknowledged)
+        if self._journal is not None and asked.payer:  # The buyer may be killed while it locks the funds.
+            self._journal.opened(listing, tab.terms, acknowledged=acknowledged)
         try:
             tab.terms = replace(terms, payer=await self._payments.open(self._payer, terms))
         except BaseException:
@@ -294,9 +310,31 @@ class Tab:
                 tab.pay()
             raise
         self._tabs[terms.id] = tab
+        if self._journal is not None and not asked.payer:
+            self._journal.opened(listing, tab.terms, acknowledged=acknowledged)
         if getattr(self._payments, "locks_funds", False):
             await tab.report(opened=True)  # The seller can then release the funds even if no call follows.
         return tab
+
+    def _buyer_tab(self, terms: TabTerms, credit: int, *, acknowledged: bool) -> BuyerTab:
+        channel = self._channel if acknowledged else None
+        return BuyerTab(self._payer, self._payments, terms, credit, channel, self._journal)
+
+    async def _request_tab(self, asked: OpenTab) -> TabOpened:
+        """Ask until a process accepts the listing. The broker gives each request to a random process of the seller."""
+        now, seller = asyncio.get_running_loop().time, self.listing.agent
+        deadline, refusals = now() + OTHER_PROCESS_S, 0
+        while True:
+            try:
+                return await self._speaker.request(asked, TabOpened, to=seller)
+            except Refused as error:
+                refusals += 1
+                if error.reason not in ("new price", "terms") or refusals == ATTEMPTS or now() >= deadline:
+                    raise
+            if refusals % QUICK_ATTEMPTS == 0:  # A seller of an earlier release also refuses another credit.
+                for each in await listings(self._speaker, to=seller):
+                    if each.behavior == asked.behavior and same_prices(each, asked.price):
+                        asked.price.credit = each.credit
 
     def _unknown(self, tab: BuyerTab) -> None:
         """Handle the refusal of a tab. The tab is kept, because its process may still be running."""

@@ -1,6 +1,7 @@
 """The contract `tabs`, `ChainPayments`, and `agentbus chain reclaim`."""
 
 import asyncio
+import json
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -14,7 +15,7 @@ from agentbus.chain import Chain, ChainPayments, _client, _payments, _settlement
 from agentbus.chain._payment_channels import TabsContract, _id, _release
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, ConfigurationError, DeadlineExceeded
-from agentbus.hire import Outcome, Payment, Provider, _compute, _seller, _tab, compute, hire, listings, priced
+from agentbus.hire import Outcome, Payment, Provider, _job_runner, _seller, _tab, compute, hire, listings, priced
 from tests.folders import copy_folder
 from tests.waiting import until
 
@@ -235,8 +236,8 @@ async def test_a_seller_that_has_missed_the_expiry_acknowledges_nothing(evm, mar
 
 
 async def test_a_job_names_the_buyers_own_failure(evm, market, url, tmp_path, monkeypatch):
-    monkeypatch.setattr(_compute, "ABSENT_S", 0.0)
-    monkeypatch.setattr(_compute, "STRIKES", 0)
+    monkeypatch.setattr(_job_runner, "ABSENT_S", 0.0)
+    monkeypatch.setattr(_job_runner, "STRIKES", 0)
     providers = {name: Copier(10, payments=ChainPayments(market.seller, market.address)) for name in ("ada", "bob")}
     poor = evm.client(tmp_path / "poor", coins=0)
     async with Node(url, agents=providers, content=tmp_path / "content") as node:
@@ -535,3 +536,78 @@ async def test_reclaim_does_not_depend_on_the_latest_block_of_an_idle_chain(evm,
     assert [tab.returned for tab in await reclaim(market.buyer, market.address)] == [False]  # The clock is wrong.
     evm.next_block_in(3600)
     assert [tab.returned for tab in await reclaim(market.buyer, market.address)] == [True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("busy", "widest", "most"), [([1000], 10**6, 80), ([5, 90_000, 150_000], 10**6, 200), ([], 10_000, 50)]
+)
+async def test_a_refused_search_narrows_only_the_next_searches(evm, market, monkeypatch, busy, widest, most):
+    answer, searches, events = evm.answer, [], [0, 999, 1000, 1001, 123_456, 200_000]
+
+    def long_chain(method, params):
+        if method != "eth_getLogs":
+            return {"result": hex(200_000)} if method == "eth_blockNumber" else answer(method, params)
+        searches.append(blocks := range(int(params[0]["fromBlock"], 16), int(params[0]["toBlock"], 16) + 1))
+        assert len(searches) <= most
+        if len(blocks) > (20 if any(block in blocks for block in busy) else widest):
+            return {"error": {"code": -32000, "message": "use a smaller range"}}
+        return {"result": [{"data": f"0x{block:08x}"} for block in events if block in blocks]}
+
+    monkeypatch.setattr(evm, "answer", long_chain)
+    assert list(map(int.from_bytes, await TabsContract(market.buyer, market.address).events([], 0))) == events
+
+
+@pytest.mark.slow
+async def test_commands_list_and_collect_the_tabs_of_a_stopped_seller(evm, market, tmp_path, capsys):
+    async def command(name, folder, *options):
+        capsys.readouterr()
+        words = ["chain", name, market.address, "--rpc", evm.url, "--key", str(tmp_path / "seller")]
+        return await asyncio.to_thread(main, [*words, "--folder", str(folder), *options]), capsys.readouterr()
+
+    left = tmp_path / "left-by-a-crash"
+    status, printed = await command("tabs", left)
+    assert (bool(status), "has never used" in printed.err, left.exists()) == (True, True, False)
+    async with (
+        market.open() as (_, node, listing),
+        hire(node, listing, limit=1000, payments=ChainPayments(market.buyer, market.address)) as tab,
+    ):
+        await tab.request(Echo(), Echo)
+        await until(lambda: tab.paid == 10)
+        assert "stays open" in (await command("collect", market.folder))[1].out
+        copy_folder(market.folder, left)
+        listed = json.loads((await command("tabs", left, "--json"))[1].out)
+        state = await TabsContract(market.buyer, market.address).state(bytes.fromhex(listed["tab"][2:]))
+        assert (listed["due"], listed["locked"], listed["expiry"]) == (10, 1000, state.expiry)
+        assert (await command("tabs", left))[1].out.splitlines()[1].split()[1:4] == [node.name, "10", "1000"]
+        (damaged := next(left.iterdir()) / f"{0:064}.json").write_text("{")
+        status, printed = await command("collect", left)
+        assert (status, "collected 10 wei" in printed.out, "is damaged" in printed.err) == (1, True, True)
+        assert await market.tabs() == [(10, 10)]
+        damaged.unlink()
+        status, printed = await command("collect", left)
+        assert (status, "no open tabs" in printed.err) == (0, True)
+
+
+@pytest.mark.slow
+async def test_a_continued_job_pays_and_releases_the_tabs_of_a_killed_buyer(evm, market, tmp_path, monkeypatch):
+    def crash(index, result):
+        raise RuntimeError("killed")
+
+    async def abandon(tabs):
+        pass
+
+    providers = {name: Copier(10, payments=ChainPayments(evm.client(tmp_path / name), market.address)) for name in "pq"}
+    async with Node("memory://", name="anna", agents=providers, content=tmp_path / "content", drain_s=60) as node:
+        chunks, address = [b"a", b"b", b"c"], await node.content.put(b"program")
+        run = partial(compute, node, address, chunks, limit=120, providers=providers, id="job", folder=tmp_path)
+        with monkeypatch.context() as patch:
+            patch.setattr("agentbus.hire._job_tabs.JobTabs.close", abandon)
+            patch.setattr("agentbus.hire._job_tabs.JobTabs._close", lambda *_: None)
+            with pytest.raises(RuntimeError, match="killed"):
+                await run(payments=ChainPayments(market.buyer, market.address), on_checked=crash)
+        assert await market.tabs() == [(30, 0), (30, 0)]
+        job = await run(payments=ChainPayments(market.buyer, market.address))
+        await until(lambda: not list(tmp_path.glob("*.tabs/*/*.tab")))
+    assert (job.results, job.paid, sum(collected for _, collected in await market.tabs())) == (chunks, 60, 60)
+    assert await market.buyer.balance(market.address) == 0

@@ -8,10 +8,11 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import AllFailed, BudgetExceeded, ConfigurationError, EscrowRefused, Refused, TooFewReplies
-from agentbus.hire import EscrowPayments, Outcome, _compute, compute, listings, run_wasm
+from agentbus.hire import EscrowPayments, Outcome, _job_runner, compute, listings, run_wasm
 from agentbus.hire._codec import RunChunk
 from agentbus.hire._job_tabs import JobTabs
 from agentbus.hire._machine import CheckedJob
+from agentbus.hire._provider_search import ProviderSearch
 from agentbus.hire._refusals import refused
 from agentbus.market import EscrowClient, EscrowLedger
 from agentbus.testing import Simulation
@@ -196,7 +197,7 @@ async def test_a_cancelled_job_frees_its_providers(running):
     "reason", ["expired", "unpaid", "crowded", "too large", "new price", "terms", "settled", "no tab", "left"]
 )
 async def test_a_tab_that_locks_funds_is_opened_again_only_after_a_refusal_that_passes(running, monkeypatch, reason):
-    monkeypatch.setattr(_compute, "backoff_s", lambda *_: 0.0)
+    monkeypatch.setattr(_job_runner, "backoff_s", lambda *_: 0.0)
     attempts = []
 
     class Locking(EscrowPayments):
@@ -215,7 +216,7 @@ async def test_a_tab_that_locks_funds_is_opened_again_only_after_a_refusal_that_
 
 
 @pytest.mark.parametrize("locks", [False, True])
-@pytest.mark.parametrize("returns", [True, False])
+@pytest.mark.parametrize("returns", [10, 12, None])
 def test_a_job_waits_a_minute_for_a_provider_that_restarts(locks, returns):
     class Copier(RealProvider):
         async def _program(self, address, ctx):
@@ -233,18 +234,23 @@ def test_a_job_waits_a_minute_for_a_provider_that_restarts(locks, returns):
         for name in ("p", "q"):
             await sim.node(f"{name}-host", agents={name: Copier(10)})
         offers = {each.agent: each for each in await listings(buyer, RunChunk)}
-        job = CheckedJob(20, {"p": 10, "q": 10}, 800, {}, adaptive=False, random=sim.rng.random)
-        tabs = JobTabs(buyer, offers, 20, 800, Method())
-        running = asyncio.create_task(_compute._JobRunner(job, tabs, RunChunk(fuel=1, memory=1), CHUNKS, 300).run())
+        job = CheckedJob(20, {}, 800, {}, adaptive=False, random=sim.rng.random)
+        tabs = JobTabs(buyer, 20, 800, Method())
+        search = ProviderSearch(buyer, None, frozenset())
+        runner = _job_runner.JobRunner(job, tabs, RunChunk(fuel=1, memory=1), CHUNKS, 300, search)
+        running = asyncio.create_task(runner.run(offers))
         await sim.sleep(3.5)
         await sim.stop("p-host")
         await sim.sleep(50)
         assert not running.done()
         if returns:
-            await sim.node("again", agents={"p": Copier(10)})
+            await sim.node("again", agents={"p": Copier(returns)})
         with nullcontext() if returns else pytest.raises(AllFailed, match="no second provider"):
             await running
         await tabs.close()
-        assert not returns or ([chunk.result.output for chunk in job.chunks], tabs.paid) == (CHUNKS[:20], 400)
+        assert not returns or ([chunk.result.output for chunk in job.chunks], tabs.paid) == (
+            CHUNKS[:20],
+            240 + 16 * returns,
+        )
 
     Simulation(seed=1).run(scenario)

@@ -58,3 +58,52 @@ def test_a_fast_provider_waits_for_its_results_to_be_checked():
         job.finished("fast", "unchecked", 0.0)
     assert job.runs == 8
     assert job.assign("slow", 0.0) == 0
+
+
+def test_a_long_chunk_gets_one_spare_copy_after_all_new_chunks():
+    job = new_job(4, dict.fromkeys("abc", 1), record={"a": 1000, "b": 1000})
+    assert job.assign("a", 0.0) == 0
+    for index in (1, 2, 3):
+        job.tick(10.0 * index)
+        assert job.assign("b", 10.0 * index) == index
+        job.finished("b", "short", 10.0 * index + 1)
+    assert job.assign("c", 40.0) == 0
+    job.tick(100.0)
+    assert job.assign("b", 100.0) is None
+    job.finished("a", "long", 101.0)
+    assert job.done, "the job must not wait for the spare copy of a new provider"
+
+
+@pytest.mark.parametrize("event", ["spare fails", "original fails", "spare delivers"])
+def test_a_checked_chunk_has_one_spare_copy_at_a_time(event):
+    job = new_job(2, dict.fromkeys("abcde", 1))
+    assert [job.assign(name, 0.0) for name in "abcd"] == [0, 0, 1, 1]
+    for name in "cd":
+        job.finished(name, "short", 1.0)
+    job.tick(10.0)
+    assert [job.assign(name, 10.0) for name in "cd"] == [0, None]
+    if event == "spare delivers":
+        job.finished("c", "right", 11.0)
+    else:
+        job.failed("c" if event == "spare fails" else "a")
+    assert [job.assign(name, 11.0) for name in "de"] == [0, None]
+
+
+def test_a_spare_copy_of_a_new_provider_is_checked_if_it_delivers():
+    job = new_job(2, dict.fromkeys("abc", 1), record={"a": 10, "b": 10})
+    assert [job.assign(name, 0.0) for name in "ab"] == [0, 1]
+    job.finished("b", "short", 1.0)
+    job.tick(10.0)
+    assert job.assign("c", 10.0) == 0
+    job.finished("c", "unchecked", 11.0)
+    assert job.assign("b", 11.0) == 0
+
+
+def test_the_stored_results_of_a_cheat_run_again():
+    record = dict.fromkeys("abc", 1000)
+    job = new_job(3, dict.fromkeys("bc", 1), record=record)
+    job.restore([(2, "a", "wrong", False, 1.0), (0, "a", "wrong", True, 1.0), (0, "b", "right", True, 1.0)], 3)
+    assert list(job.pending) == [0, 1]
+    assert job.assign("c", 0.0) == 0
+    job.finished("c", "right", 1.0)
+    assert (job.cheats, list(job.pending), job.spent, record["a"]) == (["a"], [1, 2], 4, 0)

@@ -39,7 +39,7 @@ async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, m
                 assert await read(tab, Words(count=300)) == 300
                 assert await read(tab, Words(count=300), most=1) == 1
                 assert await read(tab, Words(count=2, size=400)) == 2
-            job = await compute(node, await node.content.put(ECHO), [b"a", b"b"], limit=100)
+            job = await compute(node, await node.content.put(ECHO), [b"a", b"b"], limit=100, id="job", folder=tmp_path)
             assert (job.results, job.paid) == ([b"a", b"b"], 40)
 
         identity = ("--identity", str(tmp_path / "buyer.creds"))
@@ -48,5 +48,9 @@ async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, m
         called = await agentbus("call", "shop", "words", '{"count": 2}', "--pay", "100", *identity)
         assert [json.loads(line) for line in called.out.splitlines()] == [{"text": "xxxx"}] * 2, called
         assert f"paid {cost(2)} ticks" in called.err
+        shown = await agentbus("hire", "account", "shop", "--last", "1", *identity)
+        _, line, summary = shown.out.splitlines()
+        assert line.split()[2:] == ["transfer", "buyer", f"+{cost(2)}", str(tab.paid + cost(2))]
+        assert f"balance of {tab.paid + cost(2)} ticks" in summary
         assert await EscrowClient(bank).balance("shop") == tab.paid + cost(2)
         assert (await audit(bank.transport, realm="plant")).sound

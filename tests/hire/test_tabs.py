@@ -215,6 +215,29 @@ async def test_a_restarted_seller_gets_a_new_tab_unless_its_price_is_new(sim):
     assert tab.paid == cost(3) + cost(4) == await earned(bank)
 
 
+@pytest.mark.parametrize("change", [{"credit": 5000}, {"credit": 50}, {"call": 7}, {"call": 3}])
+def test_calls_succeed_during_a_rolling_update(change):
+    async def scenario(sim):
+        bank, buyer = await market(sim)
+        await sim.node("second", agents={"shop": shop()})
+
+        async def update():
+            for name in ("store", "second") if "credit" in change else ("store",):
+                await sim.sleep(0.05)
+                await sim.stop(name)
+                await sim.node(f"new-{name}", agents={"shop": shop(**change)})
+            await sim.sleep(0.2)
+
+        async with hire(buyer, await offer(buyer), limit=10**6) as tab:
+            updating, calls = asyncio.create_task(update()), 0
+            while not updating.done():
+                calls += await read(tab, Words(count=1))
+            await updating
+        assert tab.paid == calls * cost(1) == await earned(bank) > 0
+
+    Simulation(seed=1).run(scenario)
+
+
 @simulated
 async def test_a_tab_works_with_several_processes_of_a_seller(sim):
     bank, buyer = await market(sim)

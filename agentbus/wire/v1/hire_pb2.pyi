@@ -73,14 +73,16 @@ class OpenTab(_message.Message):
     def __init__(self, behavior: _Optional[str] = ..., price: _Optional[_Union[HirePrice, _Mapping]] = ..., ledger: _Optional[str] = ..., account: _Optional[str] = ..., limit: _Optional[int] = ..., known: _Optional[_Iterable[str]] = ..., payer: _Optional[str] = ..., lasts_s: _Optional[int] = ...) -> None: ...
 
 class TabOpened(_message.Message):
-    __slots__ = ("id", "secret", "account")
+    __slots__ = ("id", "secret", "account", "credit")
     ID_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     ACCOUNT_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_FIELD_NUMBER: _ClassVar[int]
     id: str
     secret: bytes
     account: str
-    def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ..., account: _Optional[str] = ...) -> None: ...
+    credit: int
+    def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ..., account: _Optional[str] = ..., credit: _Optional[int] = ...) -> None: ...
 
 class TabUpdate(_message.Message):
     __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed", "payer")
