@@ -17,14 +17,17 @@ import time
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from hashlib import sha256
+from itertools import count
 from pathlib import Path
 
 from agentbus import Context, Node, rpc
-from agentbus.ledger import InBucket, Kind, Log, Record, Witness
+from agentbus.ledger import Folder, InBucket, Kind, Log, Record, Witness
 from agentbus.ledger._codec import write_record
 from agentbus.ledger._log_store import ATTACHED, attachment_path
 from agentbus.observability._log_setup import configure
-from agentbus.testing import Cluster, Simulation
+from agentbus.security import Credentials, Identity
+from agentbus.security.realm import Layout, create
+from agentbus.testing import Simulation
 from agentbus.votes import Charter, Clerk, Decision, Voter, enacts, propose, votes
 from agentbus.votes._ballots import Ballot, nonce_for
 from agentbus.votes._client import ClerkClient
@@ -38,8 +41,15 @@ STEPS = 12
 Books = list[tuple[int, list[str]]]
 
 
-def witnesses() -> dict[str, Witness]:
-    return {name: Witness(InBucket(name), signer, logs=[CHARTER.log]) for name, signer in SIGNERS.items()}
+def witnesses(folder: Path | None = None) -> dict[str, Witness]:
+    return {
+        name: Witness(Folder(folder / name) if folder else InBucket(name), signer, logs=[CHARTER.log])
+        for name, signer in SIGNERS.items()
+    }
+
+
+def shared_store() -> InBucket:
+    return InBucket("log", under="clerk")
 
 
 def command(call: str) -> list[str]:
@@ -117,7 +127,7 @@ def ballot_for(number: int) -> Ballot:
 
 async def write_log(node: Node, decisions: int) -> None:
     """Store a log without an index, in which each decision has a chosen id and three votes."""
-    store = InBucket("log")
+    store = shared_store()
     await store.open(node)
     await (log := Log(store, LOG)).open()
     facts = Record(at_us=1, kind=Kind.DECIDED, agent="clerk", subject=ATTACHED, type=RECORD_TYPE)
@@ -127,13 +137,16 @@ async def write_log(node: Node, decisions: int) -> None:
             for one in map(ballot_for, range(first, min(first + 256, decisions)))
         ]
         await store.put([(attachment_path(sha256(content).digest()), content) for content in contents])
-        await log.append([write_record(facts, len(content), sha256(content).digest()) for content in contents])
-    await log.seal()
+        records = [write_record(facts, len(content), sha256(content).digest()) for content in contents]
+        # A clerk leaves partial tiles behind for each record of the last bundle.
+        for batch in [records] if len(records) == 256 else [[record] for record in records]:
+            await log.append(batch)
+            await log.seal()
     await store.close()
 
 
-async def host_clerk(url: str) -> None:
-    async with Node(url, agents=[Clerk(CHARTER, InBucket("log"), LOG)]):
+async def host_clerk(identity: str) -> None:
+    async with Node(identity=Identity(Credentials.load(identity)), agents=[Clerk(CHARTER, shared_store(), LOG)]):
         print("started", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 
@@ -151,11 +164,24 @@ async def decide(node: Node, number: int) -> float:
     return time.monotonic() - began_s
 
 
-async def takeovers(decisions: int, reference: dict[str, Path]) -> bool:
-    async with Cluster(3) as cluster, Node(cluster.url, agents=witnesses()) as node, AsyncExitStack() as processes:
+async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) -> bool:
+    """Kill one clerk after another, on three servers with identities."""
+    from tests.nats_server import free_port
+    from tests.security.machines.fleet import Fleet  # An earlier release cannot import this module.
+
+    layout = Layout(realm="bench", buckets=dict.fromkeys(("checkpoints", "log"), ("{agent}.>",)))
+    ports, numbers = [free_port() for _ in range(6)], count()
+    realm = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=3, machines=True)
+    async with Fleet(folder, realm=realm) as fleet, AsyncExitStack() as processes:
+        await fleet.start()
+        await fleet.admitted("first")
+        identity = Identity(fleet.by_hand("hall", "agent", "clerk", "voter", *SIGNERS))
+        node = await processes.enter_async_context(Node(identity=identity, agents=witnesses(folder)))
 
         async def start_clerk(tree: Path) -> asyncio.subprocess.Process:
-            call, pipe = command(f"asyncio.run(host_clerk({cluster.url!r}))"), subprocess.PIPE
+            file = folder / f"office-{next(numbers)}"
+            fleet.by_hand(file.name, "agent", "clerk").save(file)
+            call, pipe = command(f"asyncio.run(host_clerk({str(file)!r}))"), subprocess.PIPE
             process = await asyncio.create_subprocess_exec(*call, cwd=tree, env=ENVIRONMENT, stdin=pipe, stdout=pipe)
             processes.push_async_callback(process.wait)
             processes.callback(lambda: process.returncode is None and process.kill())
@@ -167,10 +193,11 @@ async def takeovers(decisions: int, reference: dict[str, Path]) -> bool:
         active = await start_clerk(ROOT)
         print(f"first start with {decisions} decisions and no index: {await decide(node, decisions):.1f} s", flush=True)
         began_s, voter = time.monotonic(), Agreeing(CHARTER, KEYS[9])
-        async with Node(cluster.url, agents=[voter]):
-            for _ in range(decisions + 1):
-                await voter.enacted_s.get()
-            print(f"start of a voter: {time.monotonic() - began_s:.1f} s", flush=True)
+        await node.add(voter, name="voter")
+        for _ in range(decisions + 1):
+            await voter.enacted_s.get()
+        print(f"start of a voter: {time.monotonic() - began_s:.1f} s", flush=True)
+        await node.remove("voter")
         standbys = [("this version", ROOT, age_s) for age_s in (5, 5, 0, 0)]
         standbys += [(name, tree, 5) for name, tree in reference.items()]
         met = True
@@ -203,7 +230,7 @@ def main() -> int:
             for name, tree in reference.items():
                 histories(name, tree, arguments.seeds)
         if arguments.decisions:
-            met &= asyncio.run(takeovers(arguments.decisions, reference))
+            met &= asyncio.run(takeovers(arguments.decisions, reference, Path(folder)))
     print("ok" if met else "MISSED: all states must be right, and a takeover may take 5 s")
     return 0 if met else 1
 

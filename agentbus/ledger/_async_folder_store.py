@@ -7,6 +7,7 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from .._lowlevel import Speaker
 from ..transports._interface import Transport
 from ._log_directory import TEMPORARY, LogDirectory
 from ._log_store import BESIDE, Batch
@@ -45,7 +46,7 @@ class Folder:
         """The number of bytes that were cut from the end of the journal because a write had been interrupted."""
         return self._disk.torn
 
-    async def open(self, transport: Transport | None = None, realm: str = "") -> None:
+    async def open(self, transport: Speaker | Transport | None = None, realm: str = "") -> None:
         """Lock the folder for this process. Raises `LedgerInvalid` if another process has locked it."""
         await asyncio.to_thread(self._disk.open)
 

@@ -44,8 +44,10 @@ class FencedWriter:
 
     async def begin(self, *, take_over: bool = False) -> None:
         """Write the fence for the first time. With `take_over`, all earlier writers are fenced at once."""
+        # A takeover needs only the revision, which the write checks, so its first read need not be confirmed.
+        guess = (await self._bucket.revision(self._key), None) if take_over else None
         while self._fence is None:
-            revision, value = await read_confirmed(self._bucket, self._key)
+            (revision, value), guess = guess or await read_confirmed(self._bucket, self._key), None
             written = self._new_value() if take_over or value is None else value
             try:
                 self._fence = await self._bucket.update(self._key, written, revision), written
@@ -65,12 +67,15 @@ class FencedWriter:
             raise self.ended
 
     async def write(self, *changes: Put | Delete) -> None:
-        """Commit changes. Raises `LedgerInvalid` if this writer is fenced, and the errors of `PendingWrite.send`."""
+        """Commit changes. Without changes, only the fence is written.
+
+        Raises `LedgerInvalid` if this writer is fenced, and the errors of `PendingWrite.send`.
+        """
         async with self._writing:
             if self._pending is not None and not self.ended:
                 with suppress(OutcomeUnknown, *REFUSALS):  # Its caller has had an error, and repeats the call.
                     await self._send(self._pending)
-            while changes[-1] not in self.created:
+            while not changes or changes[-1] not in self.created:
                 if self.ended:
                     raise self.ended
                 guard = [Put(self._key, self._new_value(), self._fence[0])] if self._fence else []

@@ -7,20 +7,23 @@ A store holds files by path, and a journal of the records that are not yet in a 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol, TypeVar
 
+from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel import DEFAULT_REALM, Speaker, hub_of, transport_and_realm
-from .._lowlevel.storage import attach_bucket, entries_confirmed, read_confirmed
+from .._lowlevel.storage import attach_bucket, entries_confirmed, makes_streams, read_confirmed
 from .._support._storage_defaults import FORGOTTEN_S, REPLICAS, default
 from .._support._subjects import check_name
-from ..errors import ConfigurationError, NotConnected, StorageFull
+from ..errors import AgentBusError, ConfigurationError, NotConnected, StorageFull
 from ..storage import Bucket, Delete, Put
 from ..transports._interface import Transport
 from ._fenced_writer import FencedWriter
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
+T = TypeVar("T")
 Batch = tuple[int, list[bytes]]
 """The index of the first record of a batch, and the batch's records."""
 
@@ -41,6 +44,8 @@ MAX_BYTES = default(1 << 30)
 """The default size of a log's bucket."""
 _AT_ONCE = 32
 """The number of files in one commit. A commit takes much longer than a single write, because the broker stages it."""
+_CONFIRM_S = (0.03, 0.1, 0.2)
+"""Seconds that a `FencedBucket` waits for a confirmed read before each write that speeds it up."""
 _IMMUTABLE = ("tile/", "attached/")
 """The folders in which a path always has the same content, so that even a stale read of a file is right."""
 
@@ -221,7 +226,10 @@ class InBucket:
         """Return the content of a file, or None if the file is missing. The result is never out of date."""
         if path.startswith(_IMMUTABLE) and (entry := await self._bucket.get(self._under + path)):
             return entry.value
-        return (await read_confirmed(self._bucket, self._under + path))[1]
+        return (await self._confirmed(read_confirmed(self._bucket, self._under + path)))[1]
+
+    async def _confirmed(self, read: Coroutine[Any, Any, T]) -> T:
+        return await read
 
     async def write(self, files: Sequence[File]) -> None:
         """Write or replace files in order. Each file is durable before the next is written. Raises `StorageFailed`."""
@@ -260,7 +268,7 @@ class InBucket:
         return [path for path, _ in await self._files(pattern)]
 
     async def _files(self, pattern: str) -> list[File]:
-        found = await entries_confirmed(self._bucket, self._under + pattern)
+        found = await self._confirmed(entries_confirmed(self._bucket, self._under + pattern))
         return sorted((entry.key.removeprefix(self._under), entry.value) for entry in found)
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
@@ -285,7 +293,7 @@ class InBucket:
         """Return the journal's batches of records in order."""
         batches: list[Batch] = []
         start = self._under + JOURNAL
-        for entry in await entries_confirmed(self._bucket, f"{self._under}*"):
+        for entry in await self._confirmed(entries_confirmed(self._bucket, f"{self._under}*")):
             if entry.key.startswith(start):
                 batches.append((int(entry.key.removeprefix(start)), decode_bundle(entry.value)))
         return sorted(batches)
@@ -317,6 +325,25 @@ class FencedBucket(InBucket):
         await super().open(*transport_and_realm(transport, realm))
         await self._writer.begin(take_over=True)
 
+    async def _confirmed(self, read: Coroutine[Any, Any, T]) -> T:
+        """Write the fence while a read waits for its confirmation, so that the servers respond to their leader at once.
+
+        With identities, each of the reads in a takeover would otherwise wait a second for the next heartbeat.
+        """
+        if self._transport is None or makes_streams(self._transport):
+            return await read
+        reading = spawn(read, f"{self._name}: confirmed read", expected=AgentBusError)
+        try:
+            for wait_s in _CONFIRM_S:
+                await asyncio.wait([reading], timeout=wait_s)
+                if reading.done():
+                    break
+                with suppress(AgentBusError):  # The next real write reports a lasting error.
+                    await self._writer.write()
+            return await reading
+        finally:
+            await cancel_and_wait(reading)
+
     async def confirm(self) -> None:
         """Raise `LedgerInvalid` if another writer has opened the log."""
         await self._writer.confirm()
@@ -326,6 +353,14 @@ async def begin_writing(store: LogStore) -> None:
     """Make sure that no late write of a dead process changes a log that this process is about to read and continue."""
     if isinstance(store, InBucket) and not isinstance(store, FencedBucket):
         await store._begin_writing()  # pyright: ignore[reportPrivateUsage]
+
+
+async def read_unconfirmed(store: Files, path: str) -> bytes | None:
+    """Like `Files.read`, but quicker in a cluster, where the result may be out of date."""
+    if not isinstance(store, InBucket):
+        return await store.read(path)
+    entry = await store._bucket.get(store._under + path)  # pyright: ignore[reportPrivateUsage]
+    return None if entry is None else entry.value
 
 
 class _ListsFiles(Files, Protocol):

@@ -28,6 +28,8 @@ SPILLED = 64
 """Full tiles and bundles are written when this many have accumulated, which corresponds to 8,192 records."""
 MAX_FILLED = 2048
 """The number of full tiles and bundles that may wait for a checkpoint, which corresponds to 262,144 records."""
+READS = 16
+"""The number of partial files that are read at once."""
 PAST_BYTES = 16 << 20
 """The total size of the partial tiles and bundles that are kept from earlier checkpoints."""
 
@@ -109,9 +111,11 @@ class Log:
             self._tail.extend(entries[self._tail.size - first :])
         # Step 3: find the partial files of earlier checkpoints, so that they are eventually removed.
         self._edge = {place.path: len(found.get(place, b"")) for place in edge(size)}
-        for path in await self._store.partials():
-            if path not in self._edge:
-                self._past[path] = len(await self._store.read(path) or b"")
+        past = [path for path in await self._store.partials() if path not in self._edge]
+        for first in range(0, len(past), READS):
+            paths = past[first : first + READS]
+            for path, old in zip(paths, await asyncio.gather(*map(self._store.read, paths)), strict=True):
+                self._past[path] = len(old or b"")
         await self._forget_past(size)
 
     async def _from_records(self, size: int, root: bytes) -> Tail:

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 
 from ..errors import PayloadTooLarge, StorageFull, Unauthorized
 from ..ledger import Log, Signer, open_checkpoint
-from ..ledger._log_store import BESIDE, CHECKPOINT, Files, attachment_path
+from ..ledger._log_store import BESIDE, CHECKPOINT, Files, attachment_path, read_unconfirmed
 from ..ledger._merkle import verify_consistency
 from ..ledger._merkle_tiles import BUNDLE, WIDTH, File, TileAddress, decode_bundle, encode_bundle
 from ..ledger._signing_keys import SIGNATURE_BYTES
@@ -72,7 +72,7 @@ class DecisionIndex:
 
     async def follow(self, store: Files) -> None:
         """Read and verify the records that another clerk has added. Nothing is written."""
-        content = await store.read(CHECKPOINT)
+        content = await read_unconfirmed(store, CHECKPOINT)
         size = 0 if content is None else open_checkpoint(content, self._first.log)[1].size
         while len(self.records) < size:
             number, known = divmod(len(self.records), WIDTH)
@@ -110,7 +110,7 @@ class DecisionIndex:
         while True:
             while self._unsaved:
                 path, content = self._unsaved[0]
-                if await store.read(path) != content:
+                if await read_unconfirmed(store, path) != content:
                     with suppress(StorageFull, PayloadTooLarge):
                         await store.write([(path, content)])
                 self._unsaved.popleft()
@@ -143,7 +143,7 @@ class DecisionIndex:
     async def _load_segment(self, store: Files, first: int) -> None:
         """Take the rest of the bundle that starts at `first` from its segment, if the store has a valid one."""
         path = self._path(first)
-        content = await store.read(path) or b""
+        content = await read_unconfirmed(store, path) or b""
         signature, body = content[:SIGNATURE_BYTES], content[SIGNATURE_BYTES:]
         if not self._first.log.verifies(_signed(path, body), signature):
             return

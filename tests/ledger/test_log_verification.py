@@ -246,7 +246,7 @@ def test_a_log_that_was_cut_off_is_found_by_a_witness(whole: Path, tmp_path: Pat
     held = (whole / "witnessed").read_bytes()
     short = tmp_path / "short"
     log = write(short, entries(size))
-    assert verify(short, [LOG_KEY]).ok
+    assert verify(short, [LOG_KEY]).ok == (size > 0)
     report = verify(short, KEYS, [held])
     assert report.first_broken == size
     assert any(f"the log has {size}, so the log was cut off" in finding.text for finding in report.findings)

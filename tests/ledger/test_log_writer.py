@@ -80,7 +80,7 @@ def test_a_journal_that_was_torn_at_any_byte_gives_its_whole_batches(
     log = asyncio.run(reopened(folder))
     assert log.size >= whole  # garbage may be what was torn off
     assert read(folder, log.size)[:whole] == entries(whole)
-    assert verify(folder, [LOG_KEY]).ok
+    assert verify(folder, [LOG_KEY]).ok == (log.size > 0)
 
 
 @pytest.mark.slow
