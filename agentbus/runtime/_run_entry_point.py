@@ -120,11 +120,12 @@ def run(
 
 
 def _log_agents(node: Node, options: str) -> None:
-    """Logs the name of each agent, with the command that calls its first `@rpc`. `options` ends the command."""
+    """Logs the name of each agent, with the command that calls its first public `@rpc`. `options` ends it."""
     if node.bus.guard is not None:
         options += " --identity FILE"
     for name, runner in node.cells.items():
-        if (rpcs := runner.behaviors.rpc) and not runner.agent.__agentbus_service__:
+        rpcs = [spec for spec in runner.behaviors.rpc if not spec.name.startswith("_")]
+        if rpcs and not runner.agent.__agentbus_service__:
             command = node.subjects.command(f"call {name} {rpcs[0].name} JSON")
             node.log.info("agent ready", agent=name, call=command + options)
         else:

@@ -301,7 +301,7 @@ class NatsConnection(asyncio.Protocol):
     # asyncio.Protocol
 
     def data_received(self, data: bytes) -> None:
-        self._read(data, monotonic() + SLICE_S)
+        self._read(bytes(data), monotonic() + SLICE_S)  # After a pause, the event loop of Windows passes a bytearray.
 
     def _read(self, data: bytes, until_s: float) -> None:
         """Parse input until `until_s`. If input remains, pause the socket and schedule the next slice."""
