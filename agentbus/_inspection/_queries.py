@@ -112,9 +112,15 @@ class CommandConnection:
         raise unfinished(idle_s)
 
     async def collect(
-        self, subject: str, body: bytes = b"", *, timeout_s: float, census: Census | None = None
+        self,
+        subject: str,
+        body: bytes = b"",
+        *,
+        timeout_s: float,
+        census: Census | None = None,
+        quiet_s: float | None = None,
     ) -> list[bytes]:
-        """Collect replies until none has arrived for `QUIET_S`, or until the timeout.
+        """Collect replies until none has arrived for `quiet_s` (by default `QUIET_S`), or until the timeout.
 
         Args:
             census: counts the replies to a request to all agents. While replies are missing, each new reply restarts
@@ -123,7 +129,7 @@ class CommandConnection:
         Raises:
             Unauthorized: this identity may not publish to the subject.
         """
-        answers = await self._gather(subject, body, timeout_s, census)
+        answers = await self._gather(subject, body, timeout_s, census, quiet_s)
         for _, headers in answers:
             if isinstance(headers, Denial):
                 raise Unauthorized(
@@ -132,7 +138,7 @@ class CommandConnection:
         return [body for body, headers in answers if "Status" not in headers]
 
     async def _gather(
-        self, subject: str, body: bytes, timeout_s: float, census: Census | None
+        self, subject: str, body: bytes, timeout_s: float, census: Census | None, quiet_s: float | None = None
     ) -> list[tuple[bytes, Headers]]:
         loop = asyncio.get_running_loop()
         answers: list[tuple[bytes, Headers]] = []
@@ -141,7 +147,7 @@ class CommandConnection:
             while len(answers) < MAX_ANSWERS and not (answers and "Status" in answers[-1][1]):
                 more = census is not None and not census.complete
                 left_s = timeout_s if more else deadline - loop.time()
-                answer = await inbox.next(min(left_s, QUIET_S) if answers and not more else left_s)
+                answer = await inbox.next(min(left_s, quiet_s or QUIET_S) if answers and not more else left_s)
                 if answer is None:
                     break  # On a timeout, return what has arrived.
                 answers.append(answer)

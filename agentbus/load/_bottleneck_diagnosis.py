@@ -29,6 +29,8 @@ GROWN_S = 0.05
 """Latencies below this value are noise, and do not indicate a queue."""
 OPEN = 0.1
 """The share of unanswered messages at the end of a test above which no conclusion is possible."""
+KEPT_PACE = 0.95
+"""The share of the send rate at which subscribers keep up, however long each event takes."""
 FEW = 0.01
 """The share of requests that may time out without indicating overload."""
 REFUSALS = frozenset({"Busy", "DeadlineExceeded"})
@@ -103,11 +105,13 @@ class EventBacklog:
         waiting: the number of events that were still waiting.
         behind_s: the seconds that the agents need to process them.
         gone: whether some agents stopped reporting while events were missing.
+        pace: the rate of handling as a share of the rate of sending.
     """
 
     waiting: int = 0
     behind_s: float = 0.0
     gone: bool = False
+    pace: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +151,9 @@ class LoadSymptoms:
             return False
         if self.limit_s is not None and self.events.behind_s > self.limit_s:
             return True
-        return self.events.behind_s > GROWN_S and self.events.waiting > OPEN * self.sent
+        return (
+            self.events.pace < KEPT_PACE and self.events.behind_s > GROWN_S and self.events.waiting > OPEN * self.sent
+        )
 
     @property
     def held_up(self) -> bool:

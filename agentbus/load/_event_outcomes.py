@@ -15,6 +15,7 @@ class SubscriberCounts(NamedTuple):
         group: the behavior's group. Every group receives all events, and its members share them.
         handled, failed, dropped: the counts. Every delivery attempt of a durable event counts.
         given_up: the number of events that were not handled and will not be retried.
+        instance: the agent's id, which distinguishes processes with the same node name.
     """
 
     node: str
@@ -23,6 +24,7 @@ class SubscriberCounts(NamedTuple):
     failed: int = 0
     dropped: int = 0
     given_up: int = 0
+    instance: str = ""
 
     @property
     def tried(self) -> int:
@@ -34,7 +36,15 @@ class SubscriberCounts(NamedTuple):
         if self.tried < was.tried:
             return self
         counts = self.handled - was.handled, self.failed - was.failed, self.dropped - was.dropped
-        return SubscriberCounts(self.node, self.group, *counts, self.given_up - was.given_up)
+        return SubscriberCounts(self.node, self.group, *counts, self.given_up - was.given_up, self.instance)
+
+
+class SubscriberSample(NamedTuple):
+    """A subscriber's counts, which arrived `at_s` seconds into the test, when the broker had `sent` events."""
+
+    counts: SubscriberCounts
+    at_s: float
+    sent: int
 
 
 class SubscriberTracker:
@@ -48,21 +58,50 @@ class SubscriberTracker:
     Attributes:
         done: each subscriber's counts since the start, according to its latest report.
         silent: the subscribers that were missing from the latest poll.
+        backlog: the most events that a group had not finished at any poll.
     """
 
     def __init__(self, before: Sequence[SubscriberCounts]) -> None:
-        self._before = {counts.node: counts for counts in before}
+        self._before = {(counts.node, counts.instance): counts for counts in before}
         self._groups = {counts.group for counts in before}
-        self.done = {counts.node: SubscriberCounts(counts.node, counts.group) for counts in before}
+        self._idle_until_s = dict.fromkeys(self._groups, 0.0)
+        self._last_handled_s: dict[str, float] = {}
+        self.done = {key: counts.since(counts) for key, counts in self._before.items()}
         self.silent: list[str] = []
+        self.backlog = 0
 
-    def look(self, told: Sequence[SubscriberCounts]) -> bool:
-        """Update the statistics, and return whether any subscriber has made progress."""
-        done = {now.node: now.since(self._before.get(now.node, SubscriberCounts(now.node, now.group))) for now in told}
-        moved = any(counts.tried and counts != self.done.get(node) for node, counts in done.items())
-        self.done |= done
-        self.silent = sorted(self.done.keys() - done.keys())
-        return moved
+    def update(self, samples: Sequence[SubscriberSample], sent: int) -> bool:
+        """Record a poll that ended after `sent` events, and return whether any subscriber has made progress."""
+        progress = [self._record(sample) for sample in samples]
+        self.silent = sorted({node for node, _ in self.done} - {sample.counts.node for sample in samples})
+        earliest = {sample.counts.group: sample for sample in reversed(samples)}
+        finished = self._sums(lambda counts: counts.handled + counts.given_up)
+        for group in self._groups:
+            sample = earliest.get(group)
+            self.backlog = max(self.backlog, (sample.sent if sample else sent) - finished[group])
+            if sample and group not in self._last_handled_s:
+                self._idle_until_s[group] = max(0.0, sample.at_s)
+        return any(progress)
+
+    def _record(self, sample: SubscriberSample) -> bool:
+        counts = sample.counts
+        key, zero = (counts.node, counts.instance), counts.since(counts)
+        previous = self.done.get(key, zero)
+        current = self.done[key] = counts.since(self._before.get(key, zero))
+        if current.handled > previous.handled:
+            self._last_handled_s[counts.group] = sample.at_s
+        return current != previous
+
+    @property
+    def started(self) -> bool:
+        """Whether every group has handled an event."""
+        return self._groups <= self._last_handled_s.keys()
+
+    @property
+    def handling_s(self) -> float:
+        """The longest time from a group's first handled event to its last, rounded outwards to the nearest polls."""
+        spans = (self._last_handled_s.get(group, since_s) - since_s for group, since_s in self._idle_until_s.items())
+        return max(spans, default=0.0)
 
     def waiting(self, sent: int) -> int:
         """Return the number of events that are known to wait for their first attempt."""
@@ -82,7 +121,25 @@ class SubscriberTracker:
         return waiting * took_s / max(1, sent - waiting)
 
     def _missing(self, sent: int, count: Callable[[SubscriberCounts], int]) -> int:
+        sums = self._sums(count)
+        return max(0, sent - min((sums[group] for group in self._groups), default=sent))
+
+    def _sums(self, count: Callable[[SubscriberCounts], int]) -> Counter[str]:
         sums = Counter[str]()
         for counts in self.done.values():
             sums[counts.group] += count(counts)
-        return max(0, sent - min((sums[group] for group in self._groups), default=sent))
+        return sums
+
+
+class EventHandling(NamedTuple):
+    """The work of the slowest subscribers in one test.
+
+    Attributes:
+        handled: the number of events that every group has handled.
+        seconds: the time from the first handled event to the last.
+        backlog: the most events that were queued, running or waiting for a retry at once.
+    """
+
+    handled: int
+    seconds: float
+    backlog: int

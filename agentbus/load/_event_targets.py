@@ -1,7 +1,8 @@
 """Load test targets for live and durable events.
 
 Events have no replies. The broker confirms that it has received them, and the agents' statistics show how many were
-handled.
+handled. The rate depends on when the first and the last event were handled, so the statistics are polled rapidly at the
+start and at the end of a test. In between, slower polls follow the backlog.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any
 
@@ -18,43 +20,61 @@ from .._concurrency._tasks import race, spawn
 from ..agents._send_methods_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
-from ._event_outcomes import SubscriberCounts, SubscriberTracker
+from ._event_outcomes import EventHandling, SubscriberCounts, SubscriberSample, SubscriberTracker
 from ._generator import LATER, Generator, ScheduledMessage
 from ._request_targets import Messages, Target
 
 CATCH_UP_S = 30.0
 """The maximum number of seconds that agents get to work off their backlog, as long as they make progress."""
-LOOK_S = 0.05
-"""Seconds between two polls of the agents."""
+PAUSE_S = 0.01
+"""Seconds between two polls for each subscriber, which limits the load that polling adds."""
+MAX_PAUSE_S = 0.25
+RAPID_S = 0.02
+"""Seconds for which a rapid poll waits for further replies, after the known subscribers have replied."""
 CONFIRM_S = 10.0
 """Seconds that the broker gets to confirm the last events."""
+
+ReceiveCounts = Callable[[SubscriberCounts], None]
+PollStatistics = Callable[
+    [Collection[str], ReceiveCounts, float | None], Coroutine[Any, Any, Sequence[SubscriberCounts]]
+]
+"""Polls once, given the subscribers to wait for, a callback for each reply, and the seconds to wait for others."""
 
 
 class StatisticsPoller:
     """Polls the statistics of the subscribers. All tests of one command share one poller.
 
     Args:
-        ask: polls once. It waits longer for the given subscribers, because a busy node replies late.
+        ask: polls once.
+        expected: the subscribers that the first poll waits for, because a busy node replies late.
 
     Attributes:
         last: the latest statistics that were not empty.
     """
 
-    def __init__(self, ask: Callable[[Collection[str]], Coroutine[Any, Any, Sequence[SubscriberCounts]]]) -> None:
+    def __init__(self, ask: PollStatistics, expected: Collection[str]) -> None:
         self._ask = ask
+        self._expected = expected
         self.last: Sequence[SubscriberCounts] = ()
 
-    async def now(self, stop: asyncio.Event | None = None) -> Sequence[SubscriberCounts]:
+    async def now(
+        self, stop: asyncio.Event | None = None, receive: ReceiveCounts = lambda _: None, *, rapid: bool = False
+    ) -> Sequence[SubscriberCounts]:
         """Poll the statistics. Wait for the subscribers that replied last time, unless `stop` is set."""
 
         async def stopped() -> None:
             await (stop or asyncio.Event()).wait()
 
-        statistics = await race(self._ask([counts.node for counts in self.last]), stopped(), name="load: counts")
+        awaited = [counts.node for counts in self.last] or self._expected
+        statistics = await race(self._ask(awaited, receive, RAPID_S if rapid else None), stopped(), name="load: counts")
         if statistics is None:
-            statistics = await self._ask(())
+            statistics = await self._ask((), receive, None)
         self.last = statistics or self.last
         return statistics
+
+    async def pause(self) -> None:
+        """Wait until the next poll is due."""
+        await asyncio.sleep(min(MAX_PAUSE_S, PAUSE_S * max(1, len(self.last))))
 
 
 class _Events(Target[Message]):
@@ -76,24 +96,45 @@ class _Events(Target[Message]):
         self._topic = topic
         self._look = look
         self._timeout_s = timeout_s
-        self._hearers = SubscriberTracker(())
+        self._tracker = SubscriberTracker(())
         self._generator: Generator | None = None
+        self._sampling: asyncio.Task[None] | None = None
 
     @abstractmethod
     async def act(self, sending: ScheduledMessage) -> float | None: ...
 
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
-        self._hearers = SubscriberTracker(
-            await self._look.now() or self._look.last
-        )  # They may have stopped since the last test.
+        before = await self._look.now() or self._look.last  # The agents may have stopped since the last test.
+        self._tracker = SubscriberTracker(before)
+        if before:
+            self._sampling = spawn(self._sample(), "load: backlog")
+
+    async def _sample(self) -> None:
+        while True:
+            await self._look.pause()
+            await self._poll(rapid=not self._tracker.started)
+
+    async def _poll(self, stop: asyncio.Event | None = None, *, rapid: bool = True) -> bool:
+        """Update the tracker, and return whether any subscriber has made progress."""
+        generator, samples = self._generator, list[SubscriberSample]()
+        assert generator is not None
+
+        def receive(counts: SubscriberCounts) -> None:
+            samples.append(SubscriberSample(counts, time.monotonic() - generator.start_s, generator.answered))
+
+        await self._look.now(stop, receive, rapid=rapid and not self._tracker.silent)
+        return self._tracker.update(samples, generator.answered)
 
     async def end(self, stop: asyncio.Event) -> None:
         """Wait until the agents have handled all events, or have made no progress for `timeout_s`."""
         assert self._generator is not None
-        tracker, sent = self._hearers, self._generator.answered
+        if self._sampling is None:  # No subscriber reports statistics.
+            return
+        self._sampling.cancel()
+        tracker, sent = self._tracker, self._generator.answered
         since_s = time.monotonic()
-        tracker.look(await self._look.now(stop))
+        await self._poll(stop)
         if not tracker.silent:
             self.waiting, self.behind_s = (
                 tracker.waiting(sent),
@@ -103,25 +144,36 @@ class _Events(Target[Message]):
         while tracker.open(sent) and not stop.is_set():
             if time.monotonic() >= min(moved_s + self._timeout_s, since_s + CATCH_UP_S):
                 break
-            await asyncio.sleep(LOOK_S)
-            if tracker.look(await self._look.now(stop)):
+            await self._look.pause()
+            if await self._poll(stop):
                 moved_s = time.monotonic()
         left = tracker.open(sent)
         self.unhandled = tracker.unhandled(sent) - (left if stop.is_set() else 0)
         if left and not stop.is_set():
             self.gone = tracker.silent
             self.swamped = not self.gone and time.monotonic() < moved_s + self._timeout_s
-        known = (counts for counts in tracker.done.values() if counts.tried or counts.node not in tracker.silent)
-        self.nodes = {counts.node: counts.handled for counts in known}
-        self.troubled = {node: counts.failed for node, counts in tracker.done.items() if counts.failed}
-        self.dropped = sum(counts.dropped for counts in tracker.done.values())
+        self.handling = EventHandling(sent - tracker.unhandled(sent), tracker.handling_s, tracker.backlog)
+        self._count_by_node()
+
+    def _count_by_node(self) -> None:
+        handled, failed = Counter[str](), Counter[str]()
+        for counts in self._tracker.done.values():
+            if counts.tried or counts.node not in self._tracker.silent:
+                handled[counts.node] += counts.handled
+                failed[counts.node] += counts.failed
+                self.dropped += counts.dropped
+        self.nodes, self.troubled = handled, failed
 
     @property
     def facts(self) -> dict[str, float]:
-        if not self.nodes:  # No subscriber has reported.
+        if self.handling is None or not self.nodes:  # No subscriber has reported.
             return {}
-        handled = sum(self.nodes.values())
-        return {"handled": handled, "dropped by full mailboxes": self.dropped, "agents behind, s": self.behind_s}
+        return {
+            "handled": sum(self.nodes.values()),
+            "dropped by full mailboxes": self.dropped,
+            "largest backlog": self.handling.backlog,
+            "agents behind, s": self.behind_s,
+        }
 
 
 class LiveEvents(_Events):

@@ -60,7 +60,7 @@ class Generator:
         since_due, since_sent: the latencies of the successful messages.
         lags: the send delay of each message.
         loop_lags: regular samples of the event loop lag.
-        last_s: the time of the latest success.
+        first_s, last_s: the times of the first and the latest success.
         recent: the newest latencies, for progress reports.
         limit_s: the allowed latency. `late` counts the messages that exceeded it or failed.
         timeline: the latencies and failures for each second.
@@ -84,6 +84,7 @@ class Generator:
         self.waited_s = self.took_s = 0.0
         self.strain = GeneratorStrain(processor=0.0, loop_lag_s=0.0, send_lag_s=0.0, waited_s=0.0, took_s=0.0)
         self.start_s = self.last_s = self.until_s = time.monotonic()
+        self.first_s = inf
         self.recent: deque[float] = deque(maxlen=RECENT)
         self.limit_s, self.late = inf, 0
         self._act = act
@@ -176,6 +177,7 @@ class Generator:
         """Record a successful message."""
         latency_s = now - sending.due_s
         self.answered += 1
+        self.first_s = min(self.first_s, now)
         self.last_s = max(self.last_s, now)
         self.late += latency_s > self.limit_s
         self.recent.append(latency_s)

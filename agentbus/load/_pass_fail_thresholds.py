@@ -1,4 +1,4 @@
-"""Parse and evaluate load test conditions such as ``p99>50ms``, ``errors>1%`` and ``rate<480``."""
+"""Parse and evaluate load test conditions such as ``p99>50ms``, ``errors>1%``, ``rate<480`` and ``backlog>100``."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ _TESTS: dict[str, Callable[[float, float], bool]] = {
     ">": operator.gt,
     "<": operator.lt,
 }
-_FORM = re.compile(r"(p\d+(?:\.\d+)?|max|errors|rate)\s*(>=|<=|>|<|=)\s*(\d+(?:\.\d+)?|\.\d+)\s*(us|µs|ms|s|m|%|/s)?")
-WRITE = "p99>50ms, max>1s, errors>1% or rate<480"
+_FORM = re.compile(
+    r"(p\d+(?:\.\d+)?|max|errors|rate|backlog)\s*(>=|<=|>|<|=)\s*(\d+(?:\.\d+)?|\.\d+)\s*(us|µs|ms|s|m|%|/s)?"
+)
+WRITE = "p99>50ms, max>1s, errors>1%, rate<480 or backlog>100"
 
 
 class Measured(Protocol):
@@ -33,6 +35,16 @@ class Measured(Protocol):
         """The share of messages that failed, from 0 to 1."""
         ...
 
+    @property
+    def backlog(self) -> int:
+        """The most events that the agents had not finished at once."""
+        ...
+
+    @property
+    def broker_only(self) -> bool:
+        """Whether it is unknown what the agents have handled."""
+        ...
+
     def at(self, percentile: float) -> float:
         """Return the latency at a percentile, in seconds. A failed message counts as infinitely slow."""
         ...
@@ -43,9 +55,9 @@ class Condition:
     """A comparison of a measure with a value.
 
     Attributes:
-        measure: ``p99``, ``max``, ``errors`` or ``rate``.
+        measure: ``p99``, ``max``, ``errors``, ``rate`` or ``backlog``.
         test: ``>``, ``<``, ``>=`` or ``<=``.
-        value: the threshold, in seconds, as a share, or in messages per second.
+        value: the threshold, in seconds, as a share, in messages per second, or in events.
         text: the condition as the user wrote it.
     """
 
@@ -63,17 +75,30 @@ class Condition:
         """Return the measured value."""
         if self.measure == "errors":
             return found.errors
+        if self.measure == "backlog":
+            return found.backlog
         return found.rate if self.measure == "rate" else found.at(self.percentile)
 
     def holds(self, found: Measured) -> bool:
         """Return whether the comparison is true."""
         return _TESTS[self.test](self.of(found), self.value)
 
+    def fails(self, found: Measured) -> bool:
+        """Return whether this failure condition is true, or could not be checked."""
+        return self._unknown(found) or self.holds(found)
+
+    def _unknown(self, found: Measured) -> bool:
+        return found.broker_only and not self.percentile
+
     def told(self, found: Measured) -> str:
         """Describe the measured value for display."""
+        if self._unknown(found):
+            return "the agents reported no statistics. Allow requests to $SRV.STATS.>, or raise --timeout"
         value = self.of(found)
         if self.measure == "errors":
             return f"errors are {value:.2%}"
+        if self.measure == "backlog":
+            return f"backlog reached {value:,.0f}"
         if self.measure == "rate":
             return f"rate is {value:,.1f}/s"
         return f"{self.measure} is " + (
@@ -92,13 +117,17 @@ def read_condition(text: str) -> Condition:
 def read_limit(text: str) -> Condition:
     """Parse the latency limit of a search. Raises `ValueError` with an example."""
     found = _FORM.fullmatch(text.strip().replace("==", "="))
-    if found is None or found[1] in ("errors", "rate") or found[2] in (">", ">="):
+    if found is None or found[1] in ("errors", "rate", "backlog") or found[2] in (">", ">="):
         raise ValueError(f"{text!r} is not a limit. Write a percentile and its allowed latency, such as p99=50ms")
     return Condition(found[1], "<=", _value(text, found[1], found[3], found[4]), text.strip())
 
 
 def _value(text: str, measure: str, number: str, unit: str | None) -> float:
     value = float(number)
+    if measure == "backlog":
+        if unit is not None:
+            raise ValueError(f"{text!r}: a backlog is a number of events. Write, for example, backlog>100")
+        return value
     if measure == "rate":
         if unit not in (None, "/s"):
             raise ValueError(f"{text!r}: a rate is in messages per second. Write, for example, rate<480")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from html import escape
 from math import inf
 
@@ -19,21 +19,31 @@ from ._result import LoadResult
 from ._send_rate_profiles import shown
 
 
-def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[str, Latencies] | None = None) -> Table:
+def latencies(
+    since_due: Latencies,
+    since_sent: Latencies | None,
+    *,
+    more: dict[str, Latencies] | None = None,
+    timed_out: int | None = None,
+) -> Table:
     """Build the table of latencies by percentile.
 
     Args:
         since_due: the latencies measured from the scheduled send time.
         since_sent: the latencies measured from the actual send time, or None if there was no schedule.
         more: further rows, by their heading.
+        timed_out: the number of requests that timed out, which the percentiles leave out.
     """
     table = Table("latency, ms", *(f"p{percentile:g}" for percentile in PERCENTILES), "max")
+    if timed_out is not None:
+        table.add_column("timed out")
     heading = "since it was due" if since_sent is not None else "since it was sent (no schedule: not corrected)"
     rows = {heading: since_due, **({"since it was sent": since_sent} if since_sent is not None else {}), **(more or {})}
     for name, measured in rows.items():
         table.add_row(
             Text(printable(name)),
             *(f"{value:,.3f}" if measured.count else "-" for value in measured.summary().values()),
+            *([] if timed_out is None else [f"{timed_out:,}"]),
         )
     return table
 
@@ -41,7 +51,8 @@ def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[
 def show(console: Console, found: LoadResult, *, judged: bool = True) -> None:
     """Print the results of a test. If `judged` is true, also name the bottleneck."""
     one, target = found.generator, found.target
-    tables = [latencies(one.since_due, one.since_sent if found.scheduled else None, more=target.more)]
+    since_sent = one.since_sent if found.scheduled else None
+    tables = [latencies(one.since_due, since_sent, more=target.more, timed_out=found.timed_out)]
     if found.nodes:
         tables.append(_nodes(found))
     for table in tables:
@@ -73,6 +84,20 @@ def _lines(found: LoadResult) -> Iterator[str]:
         yield f"  {count:,} {kind}: {why}"
     for name, value in target.facts.items():
         yield f"{name}: {shown(value)}"
+    if found.broker_only:
+        yield "The agents reported no statistics, so these figures show only what the broker has received."
+
+
+def verdict(found: LoadResult, conditions: Sequence[Condition]) -> Iterator[str]:
+    """Describe the conditions that fail a test, and those that do not measure the agents."""
+    if not found.target.answered and (texts := [each.text for each in conditions if each.percentile]):
+        yield (
+            f"note: {', '.join(texts)}: this latency ends when {found.target.measured}, and leaves out the handlers. "
+            "Conditions on rate, backlog and errors measure the handlers."
+        )
+    for each in conditions:
+        if each.fails(found):
+            yield f"failed: {each.text}: {each.told(found)}"
 
 
 def measured(limit: Condition, found: LoadResult) -> str:

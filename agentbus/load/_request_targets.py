@@ -20,6 +20,7 @@ from ..messaging._encoding._serialization import FAILURE_TYPE, Frame, full_name
 from ..messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from ..messaging._requests._request_call import RequestCall
 from ..runtime._node import Node
+from ._event_outcomes import EventHandling
 from ._generator import ScheduledMessage
 from ._latency_histograms import Latencies
 
@@ -90,6 +91,7 @@ class Target(ABC, Generic[M]):
         gone: the behaviors that stopped reporting while events were missing.
         swamped: whether the agents were still working when the test stopped waiting.
         dropped: the number of messages that full mailboxes dropped.
+        handling: the subscribers' work. It is None for requests, and if no subscriber reports statistics.
     """
 
     what = "requests"
@@ -107,6 +109,7 @@ class Target(ABC, Generic[M]):
         self.waiting = self.unhandled = self.dropped = 0
         self.gone: list[str] = []
         self.swamped = False
+        self.handling: EventHandling | None = None
 
     @abstractmethod
     async def act(self, sending: ScheduledMessage) -> float | None:

@@ -68,9 +68,30 @@ class LoadResult:
 
     @property
     def rate(self) -> float:
-        """The successful messages per second, measured up to the last success."""
-        one = self.generator
-        return self.succeeded / max(1e-9, one.took_s, one.last_s - one.start_s)
+        """The replies or handled events per second.
+
+        The time is the longer of the sending time and the time from the first completion to the last. A constant
+        latency therefore does not lower the rate, but a growing queue does.
+        """
+        one, handling = self.generator, self.target.handling
+        if handling is not None:
+            return handling.handled / max(1e-9, one.took_s, handling.seconds)
+        return self.succeeded / max(1e-9, one.took_s, one.last_s - one.first_s)
+
+    @property
+    def backlog(self) -> int:
+        """The most events that the agents had not finished at once."""
+        return self.target.handling.backlog if self.target.handling else 0
+
+    @property
+    def broker_only(self) -> bool:
+        """Whether it is unknown what became of the events, because no subscriber reported statistics."""
+        return not self.target.answered and self.target.handling is None
+
+    @property
+    def timed_out(self) -> int | None:
+        """The number of requests that timed out, or None in a test of events."""
+        return self.generator.failures["DeadlineExceeded"] if self.target.answered else None
 
     @property
     def errors(self) -> float:
@@ -91,6 +112,7 @@ class LoadResult:
         percentile, limit_s = self.judged
         one, target = self.generator, self.target
         latency_s = self.at(percentile)
+        pace = self.rate * one.took_s / max(1, one.answered)
         return judge(
             LoadSymptoms(
                 scheduled=self.scheduled,
@@ -105,7 +127,9 @@ class LoadResult:
                 open=one.open,
                 dropped=target.dropped,
                 quarters_s=one.timeline.quarters(),
-                events=None if target.answered else EventBacklog(target.waiting, target.behind_s, bool(target.gone)),
+                events=None
+                if target.answered
+                else EventBacklog(target.waiting, target.behind_s, bool(target.gone), pace),
             )
         )
 
@@ -142,6 +166,7 @@ class LoadResult:
             "errors": {kind: count for kind, (count, _) in self.failures.items()},
             "rate": round(self.rate, 3),
             "seconds": round(one.took_s, 3),
+            "latency_ends_when": self.target.measured,
             "latency_ms": one.since_due.summary(),
             "latency_since_sent_ms": one.since_sent.summary(),
             "more_latencies_ms": {name: latencies.summary() for name, latencies in self.target.more.items()},

@@ -403,7 +403,8 @@ async def test_events_for_an_agent_that_dies_are_errors(server: NatsServer, real
         ended = await end(process, signal.SIGCONT)
     [told] = ended.objects
     assert (ended.status, told["failed"], told["limit"]["who"]) == (1, ["errors>1%"], "agents")
-    assert told["errors"] == {"NotHandled": told["sent"]}
+    assert told["errors"] == {"NotHandled": told["sent"] - told["answered"]}
+    assert told["answered"] <= len(ear.rooms)
 
 
 @pytest.mark.slow
@@ -527,7 +528,7 @@ async def test_agents_that_do_not_get_the_events_are_not_counted(server: NatsSer
 async def test_answers_that_break_off_have_parts_but_no_latencies(server: NatsServer, realm: str) -> None:
     ended = await load(server, realm, "--rate", "20", "--duration", "1", "speller", "Reading", '{"room": "abc!"}')
     lines = ended.out.splitlines()
-    assert lines[1].split()[-6:] == ["-"] * 6
+    assert lines[1].split()[-7:] == ["-"] * 6 + ["0"]
     assert "parts: 60" in lines
     [rate] = (line.removeprefix("parts a second: ") for line in lines if line.startswith("parts a second: "))
     assert 0 < float(rate) < 70

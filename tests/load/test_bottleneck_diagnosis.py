@@ -113,3 +113,8 @@ def test_the_limit_of_agents_elsewhere(given: LoadSymptoms, who: str) -> None:
 )
 def test_a_generator_that_sent_all_was_no_limit_but_late(given: LoadSymptoms, told: str) -> None:
     assert judge(given).text.startswith(told)
+
+
+@pytest.mark.parametrize(("pace", "who"), [(0.99, "nothing"), (0.7, "agents")])
+def test_running_events_are_no_bottleneck_if_the_agents_keep_pace(pace: float, who: str) -> None:
+    assert judge(signs(events=EventBacklog(waiting=300, behind_s=4.3, pace=pace))).who == who

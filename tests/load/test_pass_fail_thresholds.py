@@ -14,6 +14,8 @@ from agentbus.load._pass_fail_thresholds import read_condition, read_limit
 class Found:
     rate: float = 480.0
     errors: float = 0.02
+    backlog: int = 12
+    broker_only: bool = False
     latencies: dict[float, float] = field(default_factory=lambda: {50.0: 0.01, 99.0: 0.06, 99.9: inf, 100.0: inf})
 
     def at(self, percentile: float) -> float:
@@ -31,6 +33,8 @@ class Found:
         ("errors>1%", True, "errors are 2.00%"),
         ("errors>0", True, "errors are 2.00%"),
         ("rate<500/s", True, "rate is 480.0/s"),
+        ("backlog>11", True, "backlog reached 12"),
+        ("backlog>12", False, "backlog reached 12"),
         ("rate<480", False, "rate is 480.0/s"),
     ],
 )
@@ -55,6 +59,7 @@ def test_a_limit_is_the_greatest_latency_that_is_allowed(text: str) -> None:
         ("p0>5ms", "as p99.9"),
         ("p100>5ms", "the greatest latency is max"),
         ("errors>1", "Write errors>1%"),
+        ("backlog>2s", "a number of events"),
         ("rate<5ms", "Write, for example, rate<480"),
         ("p99=50ms", "Write p99>50ms"),
         ("latency>5ms", "Write p99>50ms"),
@@ -67,7 +72,15 @@ def test_a_wrong_condition_is_refused_with_what_to_write(text: str, remedy: str)
     assert remedy in str(refused.value)
 
 
-@pytest.mark.parametrize("text", ["p99>50ms", "errors=1%", "rate=5", "fast"])
+@pytest.mark.parametrize("text", ["p99>50ms", "errors=1%", "rate=5", "backlog=5", "fast"])
 def test_a_wrong_limit_is_refused_with_what_to_write(text: str) -> None:
     with pytest.raises(ValueError, match="as p99=50ms"):
         read_limit(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "fails"), [("rate<1", True), ("errors>9%", True), ("backlog>99", True), ("p50>1s", False)]
+)
+def test_a_condition_on_the_agents_fails_without_their_statistics(text: str, fails: bool) -> None:
+    assert not read_condition(text).fails(Found())
+    assert read_condition(text).fails(Found(broker_only=True)) is fails

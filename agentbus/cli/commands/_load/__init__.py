@@ -12,7 +12,11 @@ Test only your own systems, because the command sends as much load as you ask fo
 Latency is measured from the time at which a message was due, so a stall counts for every message that it delayed. This
 avoids coordinated omission. The latency ends when the reply or the first chunk has arrived, when the broker has
 received a live event, or when it has stored a durable event. For a behavior with join=, it ends with the combined
-reply, unless you pass --pattern parts. --find and --fail-if treat a failed message as infinitely slow.
+reply, unless you pass --pattern parts. --find and --fail-if treat a failed message as infinitely slow. The table of
+latencies covers only successful messages, and shows next to the percentiles how many requests timed out.
+
+The reported rate counts replies or handled events. They are divided by the sending time, or by the time from the first
+completion to the last if that is longer.
 
 A fixed --rate is an open-loop load, which models independent users. With --rate max, the load is a closed loop, which
 models --in-flight clients that each wait for a reply. The report shows how many messages each node handled. Message
@@ -26,7 +30,11 @@ For events, the command reads the agents' statistics. It waits for the agents fo
 failed attempt to handle a durable event. 'agents behind' estimates the seconds that the agents need for the events that
 are queued when sending ends. With --find, a rate is too high if this time exceeds the limit. The error NotHandled
 counts events whose handler failed permanently, that a mailbox dropped, or that were not handled during the wait. It
-also counts all events of a node that does not report its statistics within --timeout.
+also counts the events that a stopped node has handled since its last report.
+
+The backlog is the largest number of events that were queued, running or waiting for a retry. It is sampled about three
+times a second. If several subscribers each receive all events, the slowest determines the rate and the backlog. If no
+agent reports statistics, conditions on the rate, the backlog and the errors of events fail.
 
 The exit status is 1 if a --fail-if condition is true, if no message succeeded, or if a search found no rate or had to
 stop. Ctrl-C cancels the open requests, prints the results so far, and exits with status 130. In a realm with
@@ -102,8 +110,8 @@ def configure(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="CONDITION",
-        help="exit with status 1 if this condition is true, for example 'p99>50ms', 'max>1s', 'errors>1%%' or "
-        "'rate<480'; repeatable",
+        help="exit with status 1 if this condition is true, for example 'p99>50ms', 'max>1s', 'errors>1%%', "
+        "'rate<480' or, for events, 'backlog>100'; repeatable",
     )
     parser.add_argument("--plot", metavar="FILE", help="write an HTML report with charts to this file")
     parser.add_argument(

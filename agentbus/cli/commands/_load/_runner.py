@@ -105,6 +105,8 @@ class LoadCommand:
         async with asker(arguments, NAME) as node:
             finder = TargetResolver(node, arguments, known, self._agent, self._kind, self._texts)
             make = await finder.find()
+            if any(each.measure == "backlog" for each in self._fail_if) and make().answered:
+                raise UsageError("a backlog is measured only for events. For requests, limit the latency: 'p99>50ms'")
             names = await finder.names()
             if text := placeholder_warning(self._texts):
                 output.note(text)
@@ -153,11 +155,12 @@ class LoadCommand:
 
     def _tell(self, found: LoadResult | None, finding: MaxRateResult | None) -> None:
         lines = report.told(finding) if finding is not None else []
-        true = [each for each in self._fail_if if found is not None and each.holds(found)]
+        true = [each for each in self._fail_if if found is not None and each.fails(found)]
         late = next((each for each in true if each.percentile), None)
         if found is not None and finding is None and late is not None:  # Judge the bottleneck by this condition.
             found = replace(found, judged=(late.percentile, late.value))
-        lines += [f"failed: {each.text}: {each.told(found)}" for each in true if found is not None]
+        if found is not None:
+            lines += report.verdict(found, self._fail_if)
         try:
             if self._arguments.json:
                 output.record(self._document(found, finding, true))

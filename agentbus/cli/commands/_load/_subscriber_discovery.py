@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -12,6 +12,7 @@ from agentbus._inspection._discovery import Census, Service
 from agentbus._support._subjects import expand_topic, matches
 from agentbus.errors import meant
 from agentbus.load._event_outcomes import SubscriberCounts
+from agentbus.load._event_targets import ReceiveCounts
 
 _HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, durable ([^,]+))?")
 
@@ -33,6 +34,10 @@ class EventSubscriber(NamedTuple):
     pool: str
     durable: bool
 
+    def label_on(self, node: str) -> str:
+        """Return the name of the behavior on that node, for `SubscriberCounts.node`."""
+        return f"{node}, {self.agent}.{self.behavior}"
+
     def topic_on(self, node: str) -> str:
         """Return the topic pattern on that node. It is empty for any topic and for no topic."""
         return expand_topic(self.topic or "", node=node, agent=self.agent)
@@ -44,15 +49,18 @@ class EventSubscriber(NamedTuple):
         return self.topic in (None, topic)
 
 
-def read_subscribers(services: Iterable[Service]) -> list[EventSubscriber]:
+def read_subscribers(services: Sequence[Service]) -> list[EventSubscriber]:
     """Return the event subscriptions of the services."""
     subscribers: list[EventSubscriber] = []
+    singletons = {service.name for service in services if service.state == "standby"}
     for service in services:
         for name, description in service.behaviors.items():
             if found := _HEARS.fullmatch(description):
                 kind, topic, queue, durable = found.groups()
                 topic = "" if topic == "none" else topic
                 pool = (durable or queue or "").replace("{agent}", service.name)
+                if not pool and service.name in singletons:  # Only one of the copies receives each event.
+                    pool = f"{service.name}.{name}"
                 subscribers.append(EventSubscriber(service.name, name, service.node, kind, topic, pool, bool(durable)))
     return subscribers
 
@@ -74,19 +82,26 @@ class SubscriberCensus(Census):
         realm: the realm of their agents.
         topic: the topic of the events, or None if they are sent to the agent by name.
         awaited: the subscribers that must reply before the census is complete, by `SubscriberCounts.node`.
+        receive: called with each subscriber's counts as soon as they arrive.
 
     Attributes:
         counts: the counts of the behaviors that receive the events.
     """
 
     def __init__(
-        self, ears: Sequence[EventSubscriber], realm: str, topic: str | None, awaited: Collection[str]
+        self,
+        ears: Sequence[EventSubscriber],
+        realm: str,
+        topic: str | None,
+        awaited: Collection[str],
+        receive: ReceiveCounts,
     ) -> None:
         super().__init__()
         self._ears = {(ear.agent, ear.behavior): ear for ear in ears}
         self._realm = realm
         self._topic = topic
         self._awaited = set(awaited)
+        self._receive = receive
         self.counts: list[SubscriberCounts] = []
 
     @property
@@ -104,13 +119,14 @@ class SubscriberCensus(Census):
             for name, counts in behaviors.items():
                 subscriber = self._ears.get((statistics["name"], name))
                 if subscriber is not None and (self._topic is None or subscriber.hears(self._topic, node)):
-                    self.counts.append(self._read(subscriber, node, counts))
+                    self.counts.append(self._read(subscriber, node, statistics["id"], counts))
+                    self._receive(self.counts[-1])
                     self._awaited.discard(self.counts[-1].node)
 
-    def _read(self, ear: EventSubscriber, node: str, counts: dict[str, Any]) -> SubscriberCounts:
+    def _read(self, ear: EventSubscriber, node: str, instance: str, counts: dict[str, Any]) -> SubscriberCounts:
         behavior, more = f"{ear.agent}.{ear.behavior}", counts["data"]
-        label = f"{node}, {behavior}"
+        label = ear.label_on(node)
         failed, dropped = counts["num_errors"], more["dropped"] + more["expired"]
         given_up = more["dead_lettered"] if ear.durable else failed + dropped
         group = behavior if self._topic is None else ear.pool or label
-        return SubscriberCounts(label, group, more["handled"], failed, dropped, given_up)
+        return SubscriberCounts(label, group, more["handled"], failed, dropped, given_up, instance)

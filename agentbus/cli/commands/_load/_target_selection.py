@@ -23,7 +23,7 @@ from agentbus.errors import (
     Unauthorized,
 )
 from agentbus.load._event_outcomes import SubscriberCounts
-from agentbus.load._event_targets import DurableEvents, LiveEvents, StatisticsPoller
+from agentbus.load._event_targets import DurableEvents, LiveEvents, ReceiveCounts, StatisticsPoller
 from agentbus.load._generator import ScheduledMessage
 from agentbus.load._request_targets import JsonRequests, Requests, StreamingRequests, Target
 from agentbus.runtime._node import Node
@@ -93,12 +93,10 @@ class TargetResolver:
 
     async def _services(self) -> list[Service]:
         answers: list[bytes] = []
+        subject = f"$SRV.INFO.{self._agent}" if self._agent else "$SRV.INFO"
         with suppress(Unauthorized):  # An identity that may not use discovery may still send.
-            answers = await self._link.collect(self._subject("INFO"), timeout_s=DISCOVERY_S)
+            answers = await self._link.collect(subject, timeout_s=DISCOVERY_S)
         return [service for service in read_services(answers, ()) if service.realm in ("", self._arguments.realm)]
-
-    def _subject(self, verb: str) -> str:
-        return f"$SRV.{verb}.{self._agent}" if self._agent else f"$SRV.{verb}"
 
     # -- requests --------------------------------------------------------------------------------------------------
 
@@ -195,15 +193,20 @@ class TargetResolver:
 
     def _look(self, ears: Sequence[EventSubscriber], topic: str | None) -> StatisticsPoller:
         """Return a poller for the statistics of these behaviors. It returns nothing while the broker is down."""
+        agents = {ear.agent for ear in ears}
+        subject = f"$SRV.STATS.{ears[0].agent}" if len(agents) == 1 else "$SRV.STATS"
 
-        async def ask(awaited: Collection[str]) -> list[SubscriberCounts]:
-            statistics = SubscriberCensus(ears, self._arguments.realm, topic, awaited)
+        async def ask(
+            awaited: Collection[str], receive: ReceiveCounts, quiet_s: float | None
+        ) -> list[SubscriberCounts]:
+            statistics = SubscriberCensus(ears, self._arguments.realm, topic, awaited, receive)
             timeout_s = max(DISCOVERY_S, self._arguments.timeout if awaited else 0.0)
             with suppress(AgentBusError):
-                await self._link.collect(self._subject("STATS"), timeout_s=timeout_s, census=statistics)
+                await self._link.collect(subject, timeout_s=timeout_s, census=statistics, quiet_s=quiet_s)
             return statistics.counts
 
-        return StatisticsPoller(ask)
+        expected = [ear.label_on(ear.node) for ear in ears if topic is None or ear.hears(topic, ear.node)]
+        return StatisticsPoller(ask, expected)
 
 
 async def _tried(make: Make) -> Make:
