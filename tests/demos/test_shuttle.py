@@ -72,7 +72,7 @@ def test_a_file_of_ones_own_on_ones_own_broker(tmp_path: Path, broker: NatsServe
     for odd in range(600, 1500, 50):
         rows[odd] = (40.0, -40.0, 1)
     path = tmp_path / "mine.csv"
-    path.write_text("x,y,odd\n" + "".join(f"{x},{y},{odd}\n" for x, y, odd in rows))
+    path.write_text("timestamp,x,y,odd\n" + "".join(f"2024-05-01,{x},{y},{odd}\n" for x, y, odd in rows))
     done = run(
         DEMO,
         "--data",
@@ -89,6 +89,7 @@ def test_a_file_of_ones_own_on_ones_own_broker(tmp_path: Path, broker: NatsServe
     assert verdict["source"] == str(path)
     assert verdict["records"] == 1500
     assert verdict["auc"] > 0.99
+    assert 18 <= verdict["alarms"] <= 150
     until(lambda: not paths_in(broker.folder / "js", "**/meta.inf"), "its streams have been removed")
 
 

@@ -22,12 +22,13 @@ from agentbus._text._terminal_escaping import json_text
 from agentbus.demos._runner import USAGE, open_console, open_screen, run_demo
 from agentbus.observability._log_setup import configure
 
-from ._cli_options import parse
+from ._cli_options import THRESHOLD, parse
 from ._dataset_loading import BadData, load
 from ._run_result import ShuttleResult
 from ._runner import ShuttlePlan
 from ._runner import run as watch
 from ._terminal_output import ShuttleLiveView, ShuttleLog, introduction, show_verdict
+from ._threshold_calibration import choose_threshold
 
 
 def main() -> int:
@@ -39,18 +40,21 @@ def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
     configure("warning")
     console = open_console()
+    columns = [name.strip() for name in options.columns.split(",")] if options.columns else []
     try:
-        telemetry = load(options.data, options.label, options.limit)
+        telemetry = load(options.data, options.label, options.limit, columns)
     except BadData as error:
         print(error, file=sys.stderr)
         return USAGE
+    threshold = options.threshold
+    if threshold is None:
+        threshold = THRESHOLD if options.data is None else choose_threshold(telemetry.records)
     plan = ShuttlePlan(
         telemetry=telemetry,
         data=options.data,
-        label=options.label,
         limit=options.limit,
         detectors=options.detectors,
-        threshold=options.threshold,
+        threshold=threshold,
         kill=options.kill,
         secure=options.secure,
     )

@@ -15,7 +15,17 @@ THRESHOLD = 0.5
 def add_options(parser: ArgumentParser) -> None:
     """Add all options except ``--json``, which every command has."""
     parser.add_argument("--detectors", type=int, default=4, metavar="N", help="number of detector agents (default 4)")
-    parser.add_argument("--data", metavar="FILE", help="your own CSV file, with a header row and rows of numbers")
+    parser.add_argument(
+        "--data",
+        metavar="FILE",
+        help="your own CSV file, in any format that `agentbus detect` reads; - reads standard input",
+    )
+    parser.add_argument(
+        "--columns",
+        metavar="A,B",
+        help="with --data: the columns to score, by name or by position counted from 1 (default: all numeric columns "
+        "except times)",
+    )
     parser.add_argument(
         "--label",
         metavar="COLUMN",
@@ -24,8 +34,8 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--threshold",
         type=float,
-        default=THRESHOLD,
-        help=f"lowest anomaly score, from 0 to 1, that raises an alarm (default {THRESHOLD})",
+        help=f"lowest anomaly score, from 0 to 1, that raises an alarm (default: {THRESHOLD}, or with --data "
+        "a threshold that only outliers among the file's scores reach)",
     )
     parser.add_argument("--limit", type=int, metavar="N", help="replay the first N records only")
     parser.add_argument(
@@ -45,12 +55,14 @@ def check(options: Namespace) -> None:
         raise ValueError("--kill needs at least two detectors, so that one can continue. Raise --detectors.")
     if options.limit is not None and options.limit < 1:
         raise ValueError(f"--limit {options.limit}: use 1 or more")
-    if not 0.0 <= options.threshold <= 1.0:
+    if options.threshold is not None and not 0.0 <= options.threshold <= 1.0:
         raise ValueError(f"--threshold {options.threshold}: scores are from 0 to 1")
     if options.secure and options.url:
         raise ValueError("--secure starts its own nats-server. Remove --url.")
     if options.label is not None and options.data is None:
         raise ValueError("--label goes with --data")
+    if options.columns is not None and options.data is None:
+        raise ValueError("--columns goes with --data")
 
 
 def parse(words: Sequence[str] | None = None) -> Namespace:

@@ -3,29 +3,32 @@
 The Statlog (Shuttle) data set has 49,097 records of 9 channels, of which 3,511 are labelled as anomalies. It ships with
 agentbus, and ``agentbus/demos/data/LICENSE.txt`` gives its source.
 
-A user's file has a header row, and then a row of numbers for each record. One column may hold the labels 0 and 1. The
-file is parsed like the input of ``agentbus detect``.
+A user's file is parsed like the input of ``agentbus detect``. One column may hold the labels 0 and 1. Half-space trees
+do not use times, and need a value in every channel, so a missing reading repeats the previous one.
 """
 
 from __future__ import annotations
 
 import gzip
-import math
-from collections.abc import Generator, Iterable
-from contextlib import contextmanager
+import io
+import sys
+from collections.abc import Generator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import dropwhile, islice
 from pathlib import Path
 from typing import TextIO
 
 import numpy as np
 from numpy.typing import NDArray
 
-from agentbus.tables import BadInput, Numbers, Table, encoding_of
+from agentbus.tables import BadInput, Table, cleaned, encoding_of
 
+from ._dataset_columns import DETECT_COLUMNS, fill_gaps, read_columns
 from ._half_space_trees import Floats
 
 SHUTTLE_LABEL = "anomaly"
+MAX_PIPED = 256 << 20
 LABELS = {"0": False, "1": True, "0.0": False, "1.0": True, "false": False, "true": True}
 
 
@@ -42,32 +45,45 @@ class Telemetry:
         channels: the columns' names.
         records: one row for each record.
         labels: which records are anomalies, if that is known.
+        ignored: the names of the columns that are not scored, apart from the labels.
+        missing: the number of missing readings that were filled in.
     """
 
     source: str
     channels: tuple[str, ...]
     records: Floats
     labels: NDArray[np.bool_] | None
+    ignored: tuple[str, ...] = ()
+    missing: int = 0
+
+    def save(self, path: Path) -> None:
+        """Write only the records, as a file from which `load` reads exactly the same values."""
+        header = ",".join(f"channel{number}" for number in range(len(self.channels)))
+        np.savetxt(path, self.records, fmt="%.17g", delimiter=",", header=header, comments="")
 
 
-def load(data: str | None, label: str | None = None, limit: int | None = None) -> Telemetry:
+def load(
+    data: str | None, label: str | None = None, limit: int | None = None, columns: Sequence[str] = ()
+) -> Telemetry:
     """The first `limit` records of a CSV file, or of the Shuttle's telemetry when `data` is None.
+
+    Args:
+        data: the file's path, or ``-`` for standard input.
+        columns: the columns to score, by name or position. By default, these are all numeric columns except times.
 
     Raises:
         BadData: with the file's name and the line's number.
     """
-    path = Path(data) if data is not None else shuttle()
-    if data is None:
-        label = SHUTTLE_LABEL
+    source = "standard input" if data == "-" else data
+    if data is None or source is None:
+        data, source, label = str(shuttle()), "NASA Shuttle telemetry", SHUTTLE_LABEL
     try:
-        with _open(path) as lines:
-            channels, records, labels = _parse(str(path), lines, label, limit)
+        with _open(data) as text:
+            return _parse(_find_table(text, source, label, columns), label, limit, columns)
     except BadInput as error:
         raise BadData(str(error)) from None
     except (OSError, EOFError) as error:
-        raise BadData(f"{path}: {error}") from None
-    source = str(path) if data is not None else "NASA Shuttle telemetry"
-    return Telemetry(source, channels, records, labels)
+        raise BadData(f"{data}: {error}") from None
 
 
 def shuttle() -> Path:
@@ -76,55 +92,57 @@ def shuttle() -> Path:
 
 
 @contextmanager
-def _open(path: Path) -> Generator[TextIO, None, None]:
-    opened = gzip.open if path.suffix == ".gz" else open
-    with opened(path, "rb") as source:
+def _open(data: str) -> Generator[TextIO, None, None]:
+    """Open the data so that it can be read several times. A pipe is read into memory for this."""
+    with ExitStack() as stack:
+        opened = gzip.open if data.endswith(".gz") else open
+        source = sys.stdin.buffer if data == "-" else stack.enter_context(opened(data, "rb"))
+        if data == "-" or not Path(data).is_file():
+            source = io.BytesIO(source.read(MAX_PIPED + 1))
+            if len(source.getvalue()) > MAX_PIPED:
+                raise BadData(f"{data}: a pipe may hold at most {MAX_PIPED >> 20} MiB. Save the records to a file")
         encoding = encoding_of(source)
-    with opened(path, "rt", encoding=encoding, newline="") as text:
-        yield text
+        source.seek(0)
+        yield stack.enter_context(io.TextIOWrapper(source, encoding=encoding, newline=""))
 
 
-def _parse(
-    name: str, lines: Iterable[str], label: str | None, limit: int | None
-) -> tuple[tuple[str, ...], Floats, NDArray[np.bool_] | None]:
-    table = Table(lines, name)
-    header = table.header
-    _check_header(name, header, label)
-    place = header.index(label) if label is not None else None
-    rows = list(islice(table.rows(), limit))
-    numbers = Numbers(table.separator)
-    numbers.learn(cell for row in rows for cell in row.cells)
-    records: list[list[float]] = []
-    labels: list[bool] = []
-    for line, cells in rows:
-        where = f"{name}, line {line}"
-        if place is not None:
-            labels.append(_label(where, header[place], cells.pop(place)))
-        records.append(
-            [_number(where, column, text, numbers) for column, text in zip(_without(header, place), cells, strict=True)]
-        )
-    if not records:
-        raise BadData(f"{name}: no records below the header")
-    known = np.array(labels, dtype=np.bool_) if place is not None else None
-    return tuple(_without(header, place)), np.array(records), known
+def _find_table(text: TextIO, name: str, label: str | None, columns: Sequence[str]) -> Table:
+    """Find the header by a known column if possible, because a title may also have several cells."""
+    if columns:
+        return Table(text, name, columns)
+    for wanted in (DETECT_COLUMNS, [label or "timestamp"]):
+        with suppress(BadInput):
+            return Table(text, name, wanted)
+        text.seek(0)
+    return Table(text, name)
 
 
-def _without(header: list[str], place: int | None) -> list[str]:
-    return [column for index, column in enumerate(header) if index != place]
-
-
-def _check_header(name: str, header: list[str], label: str | None) -> None:
+def _parse(table: Table, label: str | None, limit: int | None, columns: Sequence[str]) -> Telemetry:
+    name, header = table.name, table.header
     if not header:
         raise BadData(f"{name}: empty; the first line must name the columns")
     if all(_is_number(column) for column in header):
         raise BadData(f"{name}, line 1: {','.join(header)[:60]!r} are numbers; the first line must name the columns")
-    for index, column in enumerate(header):
-        if column in header[:index]:
-            raise BadData(f"{name}, line 1: two columns are named {column!r}")
-    if label is not None and label not in header:
-        raise BadData(f"{name}, line 1: no column {label!r} for the labels; there are {', '.join(header)}")
-    if len(header) == (label is not None):
+    labelled = None if label is None else table.place(label)
+    places = [place for place in [*map(table.place, columns)] or range(len(header)) if place != labelled]
+    if not places:
         raise BadData(f"{name}, line 1: the only column is the label column")
+    below_units = dropwhile(lambda row: not any(map(str.isdigit, "".join(row.cells))), table.rows())
+    rows = list(islice(below_units, limit))
+    if not rows:
+        raise BadData(f"{name}: no records below the header")
+    values = read_columns(table, rows, places, chosen=bool(columns))
+    labels = None
+    if labelled is not None:
+        labels = np.array([_label(f"{name}, line {line}", header[labelled], cells[labelled]) for line, cells in rows])
+    return Telemetry(
+        source=name,
+        channels=tuple(header[place] for place in values),
+        records=np.column_stack([fill_gaps(column) for column in values.values()]),
+        labels=labels,
+        ignored=tuple(column for place, column in enumerate(header) if column and place not in (*values, labelled)),
+        missing=sum(int(np.isnan(column).sum()) for column in values.values()),
+    )
 
 
 def _is_number(text: str) -> bool:
@@ -135,18 +153,8 @@ def _is_number(text: str) -> bool:
     return True
 
 
-def _number(where: str, column: str, text: str, numbers: Numbers) -> float:
-    try:
-        value, _ = numbers.read(text)
-    except ValueError as error:
-        raise BadData(f"{where}: column {column!r} {error}") from None
-    if not math.isfinite(value):
-        raise BadData(f"{where}: column {column!r} is {text!r}, not a finite number")
-    return value
-
-
 def _label(where: str, column: str, text: str) -> bool:
-    value = LABELS.get(text.strip().lower())
+    value = LABELS.get(cleaned(text).lower().replace(",", "."))
     if value is None:
         raise BadData(f"{where}: the label {column!r} is {text!r}: use 0 or 1")
     return value

@@ -43,6 +43,7 @@ class ShuttleResult:
     source: str
     records: int
     alarms: int
+    threshold: float
     repeats: int
     auc: float | None
     records_per_s: float

@@ -50,7 +50,6 @@ class ShuttlePlan:
 
     telemetry: Telemetry
     data: str | None
-    label: str | None
     limit: int | None
     detectors: int
     threshold: float
@@ -88,9 +87,13 @@ class AgentProcesses(ChildProcesses):
     def __init__(self, plan: ShuttlePlan, folder: Path, connection: Callable[[str], Sequence[str]]) -> None:
         super().__init__(self._arguments, folder, self._record, restart_s=None)
         self._connection = connection
+        data = None
+        if plan.data is not None:  # The user's file may be a pipe, or may still grow.
+            data = str(folder / "records.csv")
+            plan.telemetry.save(Path(data))
         self._options: dict[str, object] = {
             DESK: {"threshold": plan.threshold},
-            FEEDER: {"data": plan.data, "label": plan.label, "limit": plan.limit, "detectors": plan.detectors},
+            FEEDER: {"data": data, "limit": plan.limit, "detectors": plan.detectors},
         }
         self.killed: list[str] = []
         self.process_ids: dict[str, int] = {}
@@ -215,6 +218,7 @@ async def _judge(plan: ShuttlePlan, node: Node, crew: AgentProcesses, progress: 
         source=plan.telemetry.source,
         records=total,
         alarms=progress.alarms,
+        threshold=plan.threshold,
         repeats=progress.repeats,
         auc=None if labels is None or len(scores) != total else roc_auc(np.array(scores), labels),
         records_per_s=total / max(progress.elapsed_s, 1e-3),

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from rich.console import Console
 from rich.live import Live
 from rich.table import Table
+from rich.text import Text
 
+from agentbus._text._terminal_escaping import printable
+
+from ._dataset_loading import Telemetry
+from ._half_space_trees import WINDOW
 from ._run_result import ShuttleResult
 from ._runner import ShuttlePlan
 from .v1.shuttle_pb2 import Progress
@@ -25,7 +30,17 @@ def introduction(plan: ShuttlePlan) -> str:
         f"A feeder sends the records to {plan.detectors} detector agent{'s' * (plan.detectors != 1)}, and every agent "
         "runs in its own process. A detector scores each record from 0 (normal) to 1 (very unusual). "
         f"An alarm is a record with a score of {plan.threshold:g} or more.\n"
-    )
+    ) + "".join(f"{printable(note)}\n" for note in (_notes(plan.telemetry) if plan.data is not None else ()))
+
+
+def _notes(telemetry: Telemetry) -> Iterator[str]:
+    """Describe how a user's file was read."""
+    yield f"Scored columns: {', '.join(telemetry.channels)}. Use --columns to choose others."
+    if telemetry.ignored:
+        yield f"Ignored columns: {', '.join(telemetry.ignored)}."
+    if telemetry.missing:
+        yield f"Missing readings, which repeat the previous value: {telemetry.missing:,}."
+    yield f"The first {WINDOW} records only train the detectors, so they cannot raise an alarm."
 
 
 class ShuttleLog:
@@ -75,7 +90,7 @@ class ShuttleLiveView:
 
 def show_verdict(console: Console, verdict: ShuttleResult) -> None:
     """Print the totals of each agent, and the result of the run."""
-    table = Table(title=verdict.source)
+    table = Table(title=Text(printable(verdict.source), "table.title"))
     for column in ("agent", "process", "records seen", "records scored"):
         table.add_column(column, justify="left" if column == "agent" else "right")
     for member in verdict.members:
