@@ -11,4 +11,5 @@ and prices are in hundredths of a cent per kWh. The program checks that no energ
 
     python -m examples.energy
     python -m examples.energy --seed 7 --fail none --svg energy.svg
+    python -m examples.energy --households meters.csv --prices prices.csv
 """

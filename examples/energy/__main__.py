@@ -12,6 +12,7 @@ import json
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +21,11 @@ from rich.console import Console
 import examples.energy
 from agentbus import AgentBusError
 from agentbus.observability import configure
+from agentbus.tables import BadInput
 
 from .auctioneer import PATIENCE_S
-from .books import EURO, Unbalanced
+from .books import EURO, FLAT, Unbalanced
+from .csv_files import read_households, read_prices
 from .day import Day, alone, together
 from .house import street
 from .picture import draw
@@ -40,6 +43,10 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
         allow_abbrev=False,
     )
     parser.add_argument("--seed", type=int, default=1, help="seed for the street and its day (default 1)")
+    parser.add_argument(
+        "--households", type=Path, metavar="FILE", help="CSV: household,time,used_kwh,solar_kwh,battery_kwh"
+    )
+    parser.add_argument("--prices", type=Path, metavar="FILE", help="CSV: time,retail_cents,feed_in_cents")
     parser.add_argument("--fail", metavar="HOUSE", help="house that fails at noon, or none (default: top producer)")
     parser.add_argument(
         "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for a reply (default 1)"
@@ -48,7 +55,12 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot as SVG")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
     options = parser.parse_args(words)
-    makes = {house.name: sum(house.made) for house in street(options.seed)}
+    try:
+        options.houses = read_households(options.households) if options.households else street(options.seed)
+        options.tariff = read_prices(options.prices) if options.prices else FLAT
+    except (BadInput, OSError) as error:
+        parser.error(str(error))
+    makes = {house.name: sum(house.made) for house in options.houses}
     options.fail = options.fail or max(makes, key=lambda name: makes[name])
     if options.fail not in (*makes, "none"):
         parser.error(f"--fail {options.fail}: use none, or one of {', '.join(makes)}")
@@ -62,9 +74,11 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 async def live(options: argparse.Namespace) -> dict[str, Day]:
     """Run the day without the market, with the market, and optionally with a failure."""
-    days = {ALONE: alone(options.seed), MARKET: await together(options.seed, options.url, patience_s=options.patience)}
+    inputs = {"houses": options.houses, "tariff": options.tariff}
+    market = partial(together, options.seed, options.url, patience_s=options.patience, **inputs)
+    days = {ALONE: alone(options.seed, **inputs), MARKET: await market()}
     if options.fail != "none":
-        days[FAILED] = await together(options.seed, options.url, fails=options.fail, patience_s=options.patience)
+        days[FAILED] = await market(fails=options.fail)
     return days
 
 
@@ -89,7 +103,7 @@ def main(words: Sequence[str] | None = None) -> int:
     """Run the example, and return the exit status."""
     options = parse(words)
     configure("warning")
-    console = Console(width=None if sys.stdout.isatty() else 140)
+    console = Console(width=None if sys.stdout.isatty() else 140, markup=False, emoji=False)
     try:
         with console.status("a day of 96 quarters of an hour"):
             days = asyncio.run(live(options))
@@ -103,6 +117,8 @@ def main(words: Sequence[str] | None = None) -> int:
         about = (
             f"street {options.seed} on a fair day in May: six houses without panels, five with, five with a battery too"
         )
+        if options.households:
+            about = f"the households of {options.households.name}"
         options.svg.write_text(draw(days[ALONE], days[MARKET], days.get(FAILED), options.fail, about), "utf-8")
     if options.json:
         figures = {"seed": options.seed, **{title: document(day) for title, day in days.items()}}

@@ -22,6 +22,8 @@ from .v1.energy_pb2 import Call, Cleared, Filled, JoinReply, JoinRequest, Order,
 MOST = 1_000
 """The maximum number of households."""
 PATIENCE_S = 1.0
+MAX_PRICE = 10_000_000
+"""Power can have a negative price, which the order book refuses. The book's prices are raised by this much."""
 
 
 class Auctioneer(Agent):
@@ -101,7 +103,14 @@ class Auctioneer(Agent):
         for name in names:
             order = orders[name]
             side = OrderSide.SELL if order.sell else OrderSide.BUY
-            placed = BookOrder(order_id=name, trader=name, side=side, price=order.price, quantity=order.quantity)
+            placed = BookOrder(
+                order_id=name, trader=name, side=side, price=order.price + MAX_PRICE, quantity=order.quantity
+            )
             for effect in self._market.handle(placed, 0.0):  # an order for nothing is refused, and does nothing
                 if isinstance(effect, Match):
-                    yield Trade(seller=effect.seller, buyer=effect.buyer, price=effect.price, quantity=effect.quantity)
+                    yield Trade(
+                        seller=effect.seller,
+                        buyer=effect.buyer,
+                        price=effect.price - MAX_PRICE,
+                        quantity=effect.quantity,
+                    )

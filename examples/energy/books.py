@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from .house import House
 from .sky import STEPS
@@ -15,6 +16,17 @@ from .sky import STEPS
 RETAIL, FEED_IN = 3_500, 800
 """The prices at which the grid sells and buys: 35 and 8 cents a kWh, about those of German households in 2024."""
 EURO = 10_000_000
+
+
+class GridPrices(NamedTuple):
+    """The prices at which the grid sells and buys in one step."""
+
+    retail: int
+    feed_in: int
+
+
+Tariff = Sequence[GridPrices]
+FLAT: Tariff = (GridPrices(RETAIL, FEED_IN),) * STEPS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,12 +84,12 @@ class Books:
     @property
     def self_consumption(self) -> float:
         """The share of the produced energy that stayed in the street, losses of batteries included."""
-        return 1 - self.total("exported") / self.total("made")
+        return 1 - self.total("exported") / max(1, self.total("made"))
 
     @property
     def self_sufficiency(self) -> float:
         """The share of the used energy that did not come from the grid."""
-        return 1 - self.total("imported") / self.total("used")
+        return 1 - self.total("imported") / max(1, self.total("used"))
 
     def check(self) -> None:
         """Raise `Unbalanced` unless energy and money balance exactly."""
@@ -92,7 +104,7 @@ class Books:
             raise Unbalanced(f"houses paid {self.total('bill')}, and the grid got {self.grid}")
 
 
-def closed(houses: Sequence[House], deals: Iterable[Deal]) -> Books:
+def closed(houses: Sequence[House], deals: Iterable[Deal], tariff: Tariff = FLAT) -> Books:
     """Return the accounts of a finished day, after the remaining energy has been traded with the grid."""
     deals = tuple(deals)
     accounts = {house.name: Account(stored=house.battery.stored) for house in houses}
@@ -119,7 +131,7 @@ def closed(houses: Sequence[House], deals: Iterable[Deal]) -> Books:
     grid = 0
     for (name, step), left in net.items():
         account = accounts[name]
-        money = -left * (FEED_IN if left > 0 else RETAIL)
+        money = -left * (tariff[step].feed_in if left > 0 else tariff[step].retail)
         account.imported += max(0, -left)
         account.exported += max(0, left)
         account.bill += money

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
+from copy import deepcopy
 from dataclasses import dataclass
 
 from agentbus import Node
 
 from .auctioneer import PATIENCE_S, Auctioneer
-from .books import Books, Deal, closed
+from .books import FLAT, Books, Deal, Tariff, closed
 from .house import House, street
 from .household import AUCTIONEER, ROUNDS, Household
 from .sky import STEPS
@@ -28,28 +29,40 @@ class Day:
     """
 
     houses: list[House]
+    tariff: Tariff
     books: Books
     silent: dict[str, tuple[int, int]]
     lapsed: int
 
 
-def alone(seed: int) -> Day:
+def alone(seed: int, *, houses: list[House] | None = None, tariff: Tariff = FLAT) -> Day:
     """Run a day on which each household trades only with the grid."""
-    houses = street(seed)
+    houses = deepcopy(houses) or street(seed)
     for step in range(STEPS):
         for house in houses:
             house.live(step)
-    return _over(houses, [], {}, 0)
+    return _over(houses, tariff, [], {}, 0)
 
 
-async def together(seed: int, url: str, *, fails: str | None = None, patience_s: float = PATIENCE_S) -> Day:
+async def together(
+    seed: int,
+    url: str,
+    *,
+    houses: list[House] | None = None,
+    tariff: Tariff = FLAT,
+    fails: str | None = None,
+    patience_s: float = PATIENCE_S,
+) -> Day:
     """Run a day with the market.
 
     Args:
+        houses: the houses, which are copied. By default, the seed generates a street.
+        tariff: the grid's prices in each step.
         fails: the household whose node crashes at noon, after its first order of that step.
         patience_s: the auctioneer's maximum wait for the households.
     """
-    houses = street(seed)
+    houses = deepcopy(houses) or street(seed)
+    agents = {f"house-{number:02}": house for number, house in enumerate(houses, 1)}  # Agent names must be plain ASCII.
     deals: list[Deal] = []
     silent: dict[str, tuple[int, int]] = {}
     lapsed = 0
@@ -58,9 +71,9 @@ async def together(seed: int, url: str, *, fails: str | None = None, patience_s:
         node = await stack.enter_async_context(Node(url, realm="energy", agents={AUCTIONEER: auctioneer}))
         nodes = {
             house.name: await stack.enter_async_context(
-                Node(url, realm="energy", agents={house.name: Household(house, seed)})
+                Node(url, realm="energy", agents={name: Household(house, seed, tariff)})
             )
-            for house in houses
+            for name, house in agents.items()
         }
         for step in range(STEPS):
             for number in range(ROUNDS):
@@ -69,18 +82,26 @@ async def together(seed: int, url: str, *, fails: str | None = None, patience_s:
                 turn = Turn(step=step, round=number)
                 cleared = await node.request(turn, Cleared, to=AUCTIONEER, timeout_s=patience_s + 10)
                 deals += [
-                    Deal(step=step, seller=each.seller, buyer=each.buyer, price=each.price, quantity=each.quantity)
+                    Deal(
+                        step=step,
+                        seller=agents[each.seller].name,
+                        buyer=agents[each.buyer].name,
+                        price=each.price,
+                        quantity=each.quantity,
+                    )
                     for each in cleared.trades
                 ]
-                silent |= dict.fromkeys(cleared.silent, (step, number))
+                silent |= {agents[name].name: (step, number) for name in cleared.silent}
                 lapsed += cleared.lapsed
             for house in houses:
                 if len(house.readings) == step:
                     house.idle(step)
-    return _over(houses, deals, silent, lapsed)
+    return _over(houses, tariff, deals, silent, lapsed)
 
 
-def _over(houses: list[House], deals: list[Deal], silent: dict[str, tuple[int, int]], lapsed: int) -> Day:
-    books = closed(houses, deals)
+def _over(
+    houses: list[House], tariff: Tariff, deals: list[Deal], silent: dict[str, tuple[int, int]], lapsed: int
+) -> Day:
+    books = closed(houses, deals, tariff)
     books.check()
-    return Day(houses=houses, books=books, silent=silent, lapsed=lapsed)
+    return Day(houses=houses, tariff=tariff, books=books, silent=silent, lapsed=lapsed)

@@ -11,7 +11,7 @@ from random import Random
 
 from agentbus import Agent, Context, on, on_start
 
-from .books import FEED_IN, RETAIL
+from .books import FLAT, Tariff
 from .house import House
 from .v1.energy_pb2 import Call, Filled, JoinReply, JoinRequest, Order
 
@@ -27,10 +27,12 @@ class Household(Agent):
     Args:
         house: the house.
         seed: the seed of its quotes.
+        tariff: the grid's prices in each step.
     """
 
-    def __init__(self, house: House, seed: int) -> None:
+    def __init__(self, house: House, seed: int, tariff: Tariff = FLAT) -> None:
         self.house = house
+        self.tariff = tariff
         self.left = 0
         self._rng = Random(f"{house.name} {seed}")
 
@@ -45,11 +47,12 @@ class Household(Agent):
         if call.round == 0:
             self.left = self.house.live(call.step).balance
         order = Order(step=call.step, round=call.round, sell=self.left > 0, quantity=abs(self.left))
-        order.price = self.quote(call.round, order.sell)
+        order.price = self.quote(call.step, call.round, order.sell)
         filled = await ctx.request(order, Filled, to=AUCTIONEER, timeout_s=ANSWER_S)
         self.left += -filled.quantity if order.sell else filled.quantity
 
-    def quote(self, number: int, sell: bool) -> int:
+    def quote(self, step: int, number: int, sell: bool) -> int:
         """Return a price between the grid's two prices, which moves towards the household's limit with each round."""
-        reach = (RETAIL - FEED_IN) * (ROUNDS - number) // ROUNDS
-        return self._rng.randint(FEED_IN, FEED_IN + reach) if sell else self._rng.randint(RETAIL - reach, RETAIL)
+        retail, feed_in = self.tariff[step]
+        reach = (retail - feed_in) * (ROUNDS - number) // ROUNDS
+        return self._rng.randint(feed_in, feed_in + reach) if sell else self._rng.randint(retail - reach, retail)

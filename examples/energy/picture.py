@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import ceil
 
 from ..paper import BLUE, FAINT, GREEN, GRID, INK, ORANGE, RED, SKY, Paper
-from .books import EURO, FEED_IN, RETAIL
+from .books import EURO
 from .day import NOON, Day
 from .screen import owns
 from .sky import HOURS, STEPS
@@ -15,6 +16,8 @@ LEFT, RIGHT = 62.0, 740.0
 BILLS, BILLS_END = 930.0, 1150.0
 SUN, EXCHANGE, PRICES = (84.0, 224.0), (272.0, 432.0), (480.0, 620.0)
 """The positions of the charts."""
+ROW = 31.0
+"""The height of one house's bill."""
 RING = 6.5
 """The radius of the ring that marks a house's bill with the failure. The ring surrounds the dot for its normal bill."""
 
@@ -71,8 +74,11 @@ def draw(alone: Day, market: Day, failed: Day | None, fails: str | None, about: 
         fails: the household that failed.
         about: a description of the run.
     """
-    paper = Paper(WIDTH, HEIGHT, "sixteen households trade solar energy for a day, and what they pay")
-    paper.text(16, 26, "Sixteen households trade what their roofs make", size=15, bold=True)
+    count = len(alone.houses)
+    paper = Paper(
+        WIDTH, max(HEIGHT, 194 + ROW * count), f"{count} households trade solar energy for a day, and what they pay"
+    )
+    paper.text(16, 26, f"{count} households trade what their roofs make", size=15, bold=True)
     paper.text(16, 44, about, fill=FAINT)
     shown = failed or market
     _sun(paper, shown)
@@ -99,12 +105,18 @@ def _top(values: Sequence[float], step: float) -> float:
     return step * (int(max(values) / step) + 1)
 
 
+def _marks(low: float, high: float, step: int) -> range:
+    """Return at most about ten multiples of `step` within a range."""
+    step *= ceil((high - low) / step / 10)
+    return range(step * ceil(low / step), int(high) + 1, step)
+
+
 def _sun(paper: Paper, day: Day) -> None:
     made = _kw([sum(house.made[step] for house in day.houses) for step in range(STEPS)])
     used = _kw([sum(house.used[step] for house in day.houses) for step in range(STEPS)])
     high = _top([*made, *used], 5)
     chart = Chart(paper, *SUN, 0, high)
-    chart.frame("the street, kW", [*range(0, int(high) + 1, 10)])
+    chart.frame("the street, kW", _marks(0, high, 10 if high > 10 else 1))
     chart.area(made, ORANGE)
     chart.line(used, BLUE)
     _key(paper, 190, 75, ((ORANGE, "roofs make"), (BLUE, "households use")))
@@ -117,7 +129,7 @@ def _exchange(paper: Paper, alone: Day, day: Day) -> None:
     stacked = [a + b for a, b in zip(traded, imports, strict=True)]
     high, low = _top([*stacked, *before[0]], 5), -_top([-each for each in (*exports, *before[1])], 5)
     chart = Chart(paper, *EXCHANGE, low, high)
-    chart.frame("where it came from, and went, kW", [*range(int(low), int(high) + 1, 5)])
+    chart.frame("where it came from, and went, kW", _marks(low, high, 5))
     chart.area(traded, GREEN)
     chart.area(stacked, RED, traded)
     chart.area(exports, SKY)
@@ -128,11 +140,13 @@ def _exchange(paper: Paper, alone: Day, day: Day) -> None:
 
 
 def _prices(paper: Paper, day: Day) -> Chart:
-    chart = Chart(paper, *PRICES, 0, 40)
-    chart.frame("mean price among neighbours, cents a kWh", [0, 10, 20, 30, 40])
-    for price, words in ((RETAIL, "the grid sells"), (FEED_IN, "the grid buys")):
-        chart.paper.line(chart.at(0, price / 100), chart.at(24, price / 100), INK, dash="5 3")
-        x, y = chart.at(0, price / 100)
+    retail, feed_in = ([price / 100 for price in prices] for prices in zip(*day.tariff, strict=True))
+    low, high = min(0, *feed_in), _top([0, *retail], 10)
+    chart = Chart(paper, *PRICES, low, high)
+    chart.frame("mean price among neighbours, cents a kWh", _marks(low, high, 10))
+    for cents, words in ((retail, "the grid sells"), (feed_in, "the grid buys")):
+        chart.line(cents, INK, dash="5 3", width=1.0)
+        x, y = chart.at(0, cents[0])
         chart.paper.text(x + 6, y - 5, words, size=11)
     for step, price in enumerate(day.books.prices):
         if price is not None:
@@ -154,14 +168,14 @@ def _bills(paper: Paper, alone: Day, market: Day, failed: Day | None, fails: str
     days = [day.books.accounts for day in (alone, market, failed) if day is not None]
     bills = [account.bill / EURO for accounts in days for account in accounts.values()]
     low, high = int(min(bills)) - 1, int(max(bills)) + 1
-    top, row = 112.0, 31.0
-    bottom = top + row * len(alone.houses)
+    top = 112.0
+    bottom = top + ROW * len(alone.houses)
 
     def x(euros: float) -> float:
         return BILLS + (BILLS_END - BILLS) * (euros - low) / (high - low)
 
     paper.text(780, 75, "what each house pays, euros a day", bold=True)
-    for euros in range(low, high + 1):
+    for euros in _marks(low, high, 1):
         paper.line((x(euros), top - 8), (x(euros), bottom), FAINT if euros == 0 else GRID)
         paper.text(x(euros), bottom + 18, f"{euros}", anchor="middle", fill=FAINT, size=11)
     paper.text(x((low + high) / 2), bottom + 36, "euros (below 0: it is paid)", anchor="middle", fill=FAINT)
@@ -171,7 +185,7 @@ def _bills(paper: Paper, alone: Day, market: Day, failed: Day | None, fails: str
         paper.text(left + 17, 96, words, size=11)
         left += 34 + 6.4 * len(words)
     for number, house in enumerate(alone.houses):
-        y = top + row * (number + 0.5)
+        y = top + ROW * (number + 0.5)
         before, after = (accounts[house.name].bill / EURO for accounts in days[:2])
         paper.text(780, y, house.name, bold=house.name == fails)
         paper.text(780, y + 12, owns(house), fill=FAINT, size=10)

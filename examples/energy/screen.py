@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from rich.console import Console
 from rich.table import Table
 
-from .books import EURO, FEED_IN, RETAIL
+from .books import EURO
 from .day import Day
 from .house import House
 
@@ -16,7 +16,9 @@ COLUMNS = ("made", "used", "from neighbours", "from the grid", "to the grid", "l
 
 def show(console: Console, days: Mapping[str, Day], fails: str | None) -> None:
     """Print both tables. `days` maps each title to its day."""
-    console.print(f"The grid sells at {RETAIL / 100:g} cents a kWh, and buys at {FEED_IN / 100:g}.", highlight=False)
+    first = next(iter(days.values()))
+    retail, feed_in = (_cents(prices) for prices in zip(*first.tariff, strict=True))
+    console.print(f"The grid sells at {retail} cents a kWh, and buys at {feed_in}.", highlight=False)
     street = Table(title="The street's day (kWh, euros)", title_justify="left")
     street.add_column("")
     for column in COLUMNS:
@@ -34,7 +36,6 @@ def show(console: Console, days: Mapping[str, Day], fails: str | None) -> None:
     bills.add_column("has")
     for title in days:
         bills.add_column(title, justify="right")
-    first = next(iter(days.values()))
     for house in first.houses:
         cells = (f"{day.books.accounts[house.name].bill / EURO:.2f}" for day in days.values())
         bills.add_row(house.name, owns(house), *cells, style="red" if house.name == fails else None)
@@ -44,6 +45,10 @@ def show(console: Console, days: Mapping[str, Day], fails: str | None) -> None:
             when = f"{step // 4:02}:{step % 4 * 15:02}, in round {number + 1}"
             console.print(f"{name} fell silent at {when}: {day.lapsed} Wh of orders lapsed", highlight=False)
     console.print("energy and money balance, to the last Wh and the last hundred-thousandth of a cent", style="green")
+
+
+def _cents(prices: Sequence[int]) -> str:
+    return " to ".join(f"{price / 100:g}" for price in sorted({min(prices), max(prices)}))
 
 
 def owns(house: House) -> str:

@@ -1,1 +1,1 @@
-"""Sixteen crossings, A0 to D3, choose their own green phases by max-pressure, in a town that SUMO simulates."""
+"""Crossings choose their green phases by max-pressure. SUMO simulates a grid from A0 to D3, or your own network."""

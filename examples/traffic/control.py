@@ -8,14 +8,15 @@ from contextlib import suppress
 from agentbus import AgentBusError, Node
 from agentbus.testing import Simulation
 
-from .crossing import Crossing, Readings, Signal
-from .town import CROSSINGS, Town
+from .crossing import Crossing, Readings
+from .town import Town
 
 
 def control(town: Town, failed_agents: Collection[str] = (), failed_sensors: Collection[str] = ()) -> None:
-    """Run the town under max-pressure control. The failures happen when a third of the vehicles have set out."""
-    signals = {name: Signal(town.fixed_plan(name)) for name in CROSSINGS}
-    failure_s = town.seconds // 3
+    """Run the town under max-pressure control. The failures happen after a third of the time of departures."""
+    signals = {name: program.signal() for name, program in town.programs.items()}
+    agents = {name: f"crossing-{number}" for number, name in enumerate(signals)}  # SUMO's ids may contain "#" or ".".
+    failure_s = max(1, town.seconds // 3)
 
     async def choose(roadside: Node, name: str) -> int:
         """Ask the agent. Without readings or without a reply, the signal follows its fixed plan."""
@@ -23,17 +24,17 @@ def control(town: Town, failed_agents: Collection[str] = (), failed_sensors: Col
         if name not in failed_sensors or town.now < failure_s:
             readings = Readings(phases=[town.count(name, lights) for lights, _ in signal.plan], green=signal.green)
             with suppress(AgentBusError):
-                return (await roadside.request(Crossing.choose, readings, to=name, timeout_s=0.1)).phase
+                return (await roadside.request(Crossing.choose, readings, to=agents[name], timeout_s=0.1)).phase
         return signal.fixed_choice(town.now)
 
     async def scenario(sim: Simulation) -> None:
-        for name in CROSSINGS:
+        for name in agents.values():
             await sim.node(name, agents={name: Crossing()})
         roadside = await sim.node("roadside")
         while town.step():
             if town.now == failure_s:
                 for name in sorted(set(failed_agents)):
-                    sim.crash(name)
+                    sim.crash(agents[name])
             for name, signal in signals.items():
                 if signal.may_change(town.now):
                     signal.change(await choose(roadside, name), town.now)

@@ -12,7 +12,7 @@ from agentbus import Agent, Context, Message, rpc
 YELLOW_S = 3
 MIN_GREEN_S = 8
 OVERDUE_S = 100
-"""A phase that has been red for this long is next, so that no direction stays red for more than 120 s."""
+"""A phase that has been red for this long is next. In the grid, no direction then stays red for more than 120 s."""
 
 
 class Phase(Message, package="examples.traffic"):
@@ -48,10 +48,12 @@ class Signal:
 
     Args:
         plan: the lights and the seconds of each green phase. The lights have SUMO's letter for each movement.
+        yellow_s, all_red_s: the seconds of yellow, and then of red, between two green phases.
     """
 
-    def __init__(self, plan: Sequence[tuple[str, float]]) -> None:
+    def __init__(self, plan: Sequence[tuple[str, float]], yellow_s: int = YELLOW_S, all_red_s: int = 0) -> None:
         self.plan = plan
+        self.yellow_s, self.all_red_s = yellow_s, all_red_s
         self.green = self.previous = 0
         self.green_from = 0
         self.red_from = [0] * len(plan)
@@ -70,11 +72,15 @@ class Signal:
         phase = min(overdue, key=lambda each: self.red_from[each], default=phase)
         if phase != self.green:
             self.previous, self.green = self.green, phase
-            self.green_from = self.red_from[self.previous] = now + YELLOW_S
+            self.red_from[self.previous] = now + self.yellow_s
+            self.green_from = now + self.yellow_s + self.all_red_s
 
     def lights(self, now: int) -> str:
-        """Return the lights to show. During a change, the movements that lose their green are yellow."""
+        """Return the lights to show. During a change, the movements that lose their green turn yellow, then red."""
         before, after = self.plan[self.previous][0], self.plan[self.green][0]
         if now >= self.green_from:
             return after
-        return "".join("y" if old in "Gg" and new == "r" else old for old, new in zip(before, after, strict=True))
+        ending = "y" if now < self.red_from[self.previous] else "r"
+        return "".join(
+            ending if old in "Gg" and new not in "Gg" else old for old, new in zip(before, after, strict=True)
+        )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import re
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,11 +16,20 @@ from xml.etree import ElementTree
 from examples.experiments import ExampleError, require
 
 from .crossing import YELLOW_S, Phase
+from .programs import read_programs, write_programs
 
 CROSSINGS = [f"{column}{row}" for column in "ABCD" for row in range(4)]
 GRID = "--grid --grid.number 4 --grid.length 200 --grid.attach-length 200 --default.lanenumber 2 --no-turnarounds"
 CLEARING_S = 1800
-"""Every vehicle must arrive within this time after the last departure."""
+"""The town is gridlocked if vehicles are on its roads, and none arrives for this long."""
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """A SUMO network, and the files with its vehicles."""
+
+    network: Path
+    routes: Sequence[Path]
 
 
 @dataclass(frozen=True)
@@ -40,28 +49,24 @@ class Outcome:
 class Town:
     """A running simulation. Create it with `simulate`."""
 
-    def __init__(self, folder: Path, kind: str, seed: int, seconds: int) -> None:
+    def __init__(self, folder: Path, kind: str, seed: int, seconds: int, scenario: Scenario) -> None:
         self.sumo = require("libsumo", "traffic")
         self.now, self.seconds, self.report = 0, seconds, folder / "report.xml"
+        self.programs = read_programs(scenario.network)
         self.vehicles: list[int] = []
-        self.lights: dict[str, list[str]] = {name: [] for name in CROSSINGS}
-        roads, trips = folder / "roads.net.xml", folder / "trips.xml"
-        _write_roads(roads, kind)
-        trips.write_text(_trips(roads, seed, seconds), "utf-8")
-        files = ["-n", str(roads), "-r", str(trips), "--tripinfo-output", str(self.report)]
+        self.lights: dict[str, list[str]] = {name: [] for name in self.programs}
+        self._flowing_at = self._remaining = 0
+        write_programs(signals := folder / "signals.add.xml", self.programs, kind)
+        files = ["-n", str(scenario.network), "-r", ",".join(map(str, scenario.routes)), "-a", str(signals)]
         # By default, SUMO teleports vehicles out of jams, which would hide a bad controller.
-        self.sumo.start(["sumo", *files, *f"--seed {seed} --time-to-teleport -1 --no-step-log --no-warnings".split()])
-        links = self.sumo.trafficlight.getControlledLinks
-        self.movements: dict[str, list[list[str]]] = {name: [each[0][:2] for each in links(name)] for name in CROSSINGS}
-
-    def fixed_plan(self, crossing: str) -> list[tuple[str, float]]:
-        """Return the lights and the seconds of each green phase."""
-        phases = self.sumo.trafficlight.getAllProgramLogics(crossing)[0].phases
-        return [(phase.state, phase.duration) for phase in phases if "y" not in phase.state]
+        options = f"--seed {seed} --time-to-teleport -1 --no-step-log --no-warnings --xml-validation never"
+        self.sumo.start(["sumo", *files, "--tripinfo-output", str(self.report), *options.split()])
+        self.movements = {name: self.sumo.trafficlight.getControlledLinks(name) for name in self.programs}
 
     def count(self, crossing: str, lights: str) -> Phase:
         """Return the vehicles before and behind a crossing, summed over the movements that are green in `lights`."""
-        lanes = [pair for pair, light in zip(self.movements[crossing], lights, strict=True) if light in "Gg"]
+        groups = zip(self.movements[crossing], lights, strict=False)  # A light controls any number of movements.
+        lanes = [link[:2] for links, light in groups if light in "Gg" for link in links]
         on_lane = self.sumo.lane.getLastStepVehicleNumber
         return Phase(incoming=sum(on_lane(lane) for lane, _ in lanes), outgoing=sum(on_lane(lane) for _, lane in lanes))
 
@@ -71,42 +76,74 @@ class Town:
     def step(self) -> bool:
         """Simulate one second, and return whether any vehicle has yet to arrive."""
         self.sumo.simulationStep()
+        while not self.now and not self.sumo.vehicle.getIDCount() and self.sumo.simulation.getMinExpectedNumber():
+            self.sumo.simulationStep()  # The town's clock starts with the first vehicle.
         self.now += 1
         self.vehicles.append(self.sumo.vehicle.getIDCount())
         for crossing, states in self.lights.items():
             states.append(self.sumo.trafficlight.getRedYellowGreenState(crossing))
-        return self.sumo.simulation.getMinExpectedNumber() > 0 and self.now < self.seconds + CLEARING_S
+        if self.sumo.simulation.getArrivedNumber() or not self.vehicles[-1]:
+            self._flowing_at = self.now
+        if self.now == self.seconds:
+            self._end_departures()
+        present = self.vehicles[-1] + len(self.sumo.simulation.getPendingVehicles())
+        self._remaining = self.sumo.simulation.getMinExpectedNumber() if self.now < self.seconds else present
+        return self._remaining > 0 and self.now < self._flowing_at + CLEARING_S
+
+    def _end_departures(self) -> None:
+        """Stop the flows, and remove the later vehicles that SUMO has read in advance."""
+        self.sumo.simulation.setScale(0)
+        due = {*self.sumo.vehicle.getIDList(), *self.sumo.simulation.getPendingVehicles()}
+        for vehicle in self.sumo.vehicle.getLoadedIDList():
+            if vehicle not in due:
+                self.sumo.vehicle.remove(vehicle)
 
     def outcome(self) -> Outcome:
         trips = [trip.attrib for trip in ElementTree.parse(self.report).iter("tripinfo")]
-        if len(trips) != self.seconds:
-            raise ExampleError(f"Only {len(trips)} of {self.seconds} vehicles arrived. The town is gridlocked.")
+        if self._remaining:
+            total = len(trips) + self._remaining
+            raise ExampleError(f"Only {len(trips)} of {total} vehicles arrived. The town is gridlocked.")
+        if not trips:
+            raise ExampleError("The routes have no vehicles. Name a file with vehicles, trips or flows.")
         delay_s = fmean(float(trip["timeLoss"]) + float(trip["departDelay"]) for trip in trips)
         return Outcome(delay_s, len(trips), self.vehicles, self.lights)
 
 
-def simulate(kind: str, seed: int, seconds: int, control: Callable[[Town], None] | None = None) -> Outcome:
-    """Send one vehicle per second into the town, and simulate until all have arrived.
+def simulate(
+    kind: str, seed: int, seconds: int, control: Callable[[Town], None] | None = None, scenario: Scenario | None = None
+) -> Outcome:
+    """Simulate a town until all vehicles have arrived.
 
     Args:
         kind: SUMO's own signals, "static" or "actuated".
+        seconds: the time during which vehicles depart. Later vehicles of a `scenario` are left out.
         control: a function that steps through the simulation and overrides these signals.
+        scenario: the roads and vehicles. By default, one vehicle per second enters a grid.
     """
+    sumo = require("libsumo", "traffic")
     with TemporaryDirectory() as folder:
-        town = Town(Path(folder), kind, seed, seconds)
-        with closing(town.sumo):  # SUMO completes its report when it is closed.
-            if control:
-                control(town)
-            else:
-                while town.step():
-                    pass
+        scenario = scenario or _grid(Path(folder), seed, seconds)
+        try:
+            with closing(sumo):  # SUMO completes its report when it is closed.
+                town = Town(Path(folder), kind, seed, seconds, scenario)
+                if control:
+                    control(town)
+                else:
+                    while town.step():
+                        pass
+        except (sumo.TraCIException, sumo.FatalTraCIError) as error:
+            cause = " ".join(str(error).split())
+            raise ExampleError(f"SUMO has stopped ({cause}). Check that the routes fit the network.") from None
         return town.outcome()
 
 
-def _write_roads(path: Path, kind: str) -> None:
+def _grid(folder: Path, seed: int, seconds: int) -> Scenario:
+    roads, trips = folder / "roads.net.xml", folder / "trips.xml"
     program = Path(require("sumo", "traffic").SUMO_HOME, "bin", "netgenerate")
-    signals = f"--tls.set {','.join(CROSSINGS)} --tls.default-type {kind} --tls.yellow.time {YELLOW_S}"
-    subprocess.run([program, *GRID.split(), *signals.split(), "-o", path], check=True, stdout=subprocess.DEVNULL)
+    signals = f"--tls.set {','.join(CROSSINGS)} --tls.yellow.time {YELLOW_S}"
+    subprocess.run([program, *GRID.split(), *signals.split(), "-o", roads], check=True, stdout=subprocess.DEVNULL)
+    trips.write_text(_trips(roads, seed, seconds), "utf-8")
+    return Scenario(roads, [trips])
 
 
 def _trips(network: Path, seed: int, seconds: int) -> str:

@@ -7,6 +7,7 @@ import pytest
 from agentbus import Node
 from examples.traffic.__main__ import main
 from examples.traffic.crossing import Crossing, Phase, Readings, Signal
+from examples.traffic.programs import Program
 from examples.traffic.town import Outcome
 
 
@@ -47,3 +48,23 @@ def test_an_unknown_crossing_is_refused_with_the_valid_names(capsys):
     with pytest.raises(SystemExit, match="2"):
         main(["--fail", "E9"])
     assert "D3" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("extra", ["", "g", "s"], ids=["plain", "free turn", "turn on red"])
+@pytest.mark.parametrize("before_green", ["rr", "ur"])
+def test_all_red_phases_are_transitions(extra, before_green):
+    phases = [(before_green, 1), ("Gr", 10), ("yr", 4), ("rr", 1), ("rG", 9), ("ry", 4), ("rr", 1)]
+    signal, lights = Program([(state + extra, seconds) for state, seconds in phases]).signal(), []
+    for now in range(17):
+        signal.change(signal.fixed_choice(now), now)
+        lights.append(signal.lights(now)[:2])
+    assert signal.plan == [("Gr" + extra, 10), ("rG" + extra, 9)]
+    assert lights == ["Gr"] * 10 + ["yr"] * 4 + ["rr"] * 2 + ["rG"]
+
+
+@pytest.mark.parametrize(("text", "error"), [("<net/>", "has no signal"), ("<net>", "cannot be read")])
+def test_an_unusable_network_is_refused(tmp_path, capsys, text, error):
+    (tmp_path / "city.net.xml").write_text(text)
+    with pytest.raises(SystemExit, match="2"):
+        main(["--net", str(tmp_path / "city.net.xml"), "--routes", "city.rou.xml"])
+    assert error in capsys.readouterr().err

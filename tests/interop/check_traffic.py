@@ -2,12 +2,13 @@
 
 import json
 import re
+import subprocess
 from functools import partial
 from xml.etree import ElementTree
 
 import pytest
 
-from examples.experiments import ExampleError
+from examples.experiments import ExampleError, require
 from examples.traffic import town
 from examples.traffic.__main__ import main
 from examples.traffic.control import control
@@ -49,3 +50,54 @@ def test_vehicles_that_do_not_arrive_are_an_error(monkeypatch):
     monkeypatch.setattr(town, "CLEARING_S", 600)  # SUMO would teleport a vehicle after 300 s.
     with pytest.raises(ExampleError, match="of 10 vehicles arrived"):
         town.simulate("static", 1, 10, all_red)
+
+
+@pytest.fixture
+def city(tmp_path):
+    """One signal with all-red phases and an id that is no agent name, and 40 vehicles from 07:00 on."""
+    network, routes = tmp_path / "city.net.xml", tmp_path / "city.rou.xml"
+    options = "--grid --grid.number 3 --tls.set B1 --tls.allred.time 2 --tls.yellow.time 4 --no-turnarounds -o"
+    subprocess.run([f"{require('sumo', 'traffic').SUMO_HOME}/bin/netgenerate", *options.split(), network], check=True)
+    network.write_text(re.sub('(tl|tlLogic id)="B1"', r'\1="main.st#1"', network.read_text()))
+    flow = '<flow id="{0}" from="{0}B1" to="B1{1}" begin="25200" end="25400" number="20"/>'
+    routes.write_text(f"<routes>{flow.format('A1', 'C1')}{flow.format('B0', 'B2')}</routes>")
+    return town.Scenario(network, [routes])
+
+
+def test_a_users_network_keeps_its_yellow_and_all_red_times(city):
+    outcome = town.simulate("static", 1, 200, control, city)
+    kinds = "".join("y" if "y" in lights else "G" if "G" in lights else "r" for lights in outcome.lights["main.st#1"])
+    assert set(re.findall("G([yr]+)G", kinds)) == {"yyyyrr"}
+    assert len(kinds) < 400
+
+
+def test_the_command_runs_a_users_network(city, tmp_path):
+    figures = tmp_path / "figures.json"
+    assert (
+        main(
+            [
+                f"--net={city.network}",
+                f"--routes={city.routes[0]}",
+                "--minutes=2",
+                "--fail=main.st#1",
+                f"--json={figures}",
+            ]
+        )
+        == 0
+    )
+    assert [row["arrived"] for row in json.loads(figures.read_text())["mean"].values()] == [24, 24, 24]
+
+
+@pytest.mark.parametrize(
+    ("trips", "error"), [("", "no vehicles"), ('<trip id="a" depart="0" from="X9" to="B1C1"/>', "X9")]
+)
+def test_unusable_routes_are_an_error(city, capsys, trips, error):
+    city.routes[0].write_text(f"<routes>{trips}</routes>")
+    assert main([f"--net={city.network}", f"--routes={city.routes[0]}"]) == 1
+    assert error in capsys.readouterr().err
+
+
+def test_trips_after_the_duration_are_left_out(city):
+    trips = "".join(f'<trip id="{at}" depart="{at}" from="A1B1" to="B1C1"/>' for at in range(0, 900, 5))
+    city.routes[0].write_text(f"<routes>{trips}</routes>")
+    assert town.simulate("static", 1, 195, control, city).arrived == 39
