@@ -111,7 +111,7 @@ async def killed(identity: Path, bank: Node) -> None:
     again = len(set(earlier) & set(runs.started[len(earlier) :]))
     value = f"{again} of the {len(set(earlier))} chunks that were started"
     show("run again after the kill", value, f"{len(NAMES)} were running", "not more", again <= len(NAMES))
-    paid, sound = before - await escrow.balance("buyer"), (await audit(bank.transport, realm="plant")).sound
+    paid, sound = before - await escrow.balance("buyer"), (await audit(bank)).sound
     exact = sound and paid == job["paid"] == job["runs"] * PRICE
     show("paid in both attempts", f"{paid} on the ledger", f"{job['runs']} stored results at {PRICE}", "equal", exact)
 
