@@ -44,8 +44,9 @@ def indexed(path: Path, folder: Path) -> Any:
 
 
 def most_carriers(record: Any) -> int:
+    """Count the carriers of the commonest allele. The allele ``*`` only refers to the variant of another record."""
     carriers = Counter(allele for sample in record.samples.values() for allele in set(sample["GT"]) if allele)
-    return max(carriers.values(), default=0)
+    return max((count for allele, count in carriers.items() if record.alleles[allele] != "*"), default=0)
 
 
 def queries(file: Any, kind: str, least: int) -> Iterator[tuple[dict[str, str | int], bool]]:
