@@ -84,7 +84,7 @@ async def test_clerks_and_voters_of_both_releases_share_an_indexed_log(tmp_path)
                 assert [await decide("c"), await decide("b")] == [258, 257]
             await (copy := store()).open(hall)
             await download(copy, tmp_path / "log")
-            with pytest.raises(StorageFailed, match="never written"):
+            with pytest.raises(StorageFailed, match="no transactions"):
                 await audit(hall)
     (tmp_path / "log" / segment.key.removeprefix("clerk.")).write_bytes(segment.value)
     assert (await asyncio.to_thread(verify, tmp_path / "log")).ok

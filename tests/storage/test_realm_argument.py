@@ -8,7 +8,6 @@ from agentbus.conversations.sessions import delete_session, list_sessions, read_
 from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.ledger import Ed25519, InBucket, Log, download, verify
 from agentbus.market import EscrowClient, EscrowLedger, audit
-from agentbus.market.escrow._audit import Auditor
 from agentbus.sharding import Journal, ShardJob, collect
 from agentbus.storage import Bucket
 from tests.nats_server import NatsServer
@@ -64,10 +63,11 @@ async def test_escrow_audit_needs_a_written_ledger(node):
         await audit(node)
     await assert_no_bucket(node, "shop_escrow-escrow")
     await Bucket.open(node, "escrow-empty")
-    with pytest.raises(StorageFailed, match="never written"):
+    with pytest.raises(StorageFailed, match="no transactions"):
         await audit(node, "empty")
-    assert not Auditor().audit().sound
     await node.add(EscrowLedger(issuer="bank"))
+    with pytest.raises(StorageFailed, match="no transactions"):
+        await audit(node)
     await EscrowClient(node).open("first", "anna")
     report = await audit(node)
     assert (report.sound, report.transactions) == (True, {"first"})

@@ -184,7 +184,7 @@ async def audit(
         timeout_s: The timeout of the whole audit.
 
     Raises:
-        StorageFailed: The ledger does not exist or was never written. Or its stream did not respond, or kept
+        StorageFailed: The ledger does not exist or has no transactions. Or its stream did not respond, or kept
             receiving messages until the timeout.
     """
     transport, realm = transport_and_realm(transport, realm)
@@ -214,6 +214,7 @@ async def audit(
         ) from None
     except StorageFailed as error:
         raise StorageFailed(f"{what} is missing or cannot be read ({error}). {remedy}") from error
-    if not written:
-        raise StorageFailed(f"{what} was never written, so there is nothing to audit. {remedy}")
-    return auditor.audit()
+    result = auditor.audit()
+    if not written or (result.sound and not result.transactions):
+        raise StorageFailed(f"{what} has no transactions, so there is nothing to audit. {remedy}")
+    return result

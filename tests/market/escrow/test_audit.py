@@ -37,9 +37,9 @@ def test_books_that_are_right() -> None:
     assert found.issued == 100
 
 
-def test_an_empty_ledger_is_right() -> None:
+def test_an_audit_of_nothing_is_not_sound() -> None:
     found = Auditor().audit()
-    assert found.sound
+    assert not found.sound
     assert (found.issued, found.transactions) == (0, frozenset())
 
 
