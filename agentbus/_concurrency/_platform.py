@@ -1,13 +1,12 @@
-"""Signals, sockets and limits that differ between Linux, macOS and Windows, and the error for a missing feature."""
+"""Signals and limits that differ between Linux, macOS and Windows, and the error for a missing feature."""
 
 from __future__ import annotations
 
 import os
 import signal
-import socket
 import sys
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from .._support._file_operations import WINDOWS
@@ -19,8 +18,6 @@ if TYPE_CHECKING:
 SIGKILL: int = getattr(signal, "SIGKILL", 9)
 STOP_SIGNALS = tuple(signal.Signals[name] for name in ("SIGTERM", "SIGINT", "SIGBREAK") if hasattr(signal, name))
 """The signals that stop a node. Windows sends SIGBREAK for Ctrl-Break."""
-PASSES_SOCKETS = hasattr(socket, "send_fds")
-"""Whether `send_with_sockets` can pass sockets to another process."""
 _MACOS_OPEN_FILES = 10_240
 
 
@@ -68,24 +65,6 @@ def exit_within(seconds: float) -> None:
     terminate_self()
     threading.Event().wait(seconds)
     os.kill(os.getpid(), SIGKILL)  # The program may have its own handler for the alarm.
-
-
-def send_with_sockets(link: socket.socket, body: bytes, sockets: Sequence[socket.socket]) -> None:
-    """Send a short message over a socket pair. `sockets` must be empty unless `PASSES_SOCKETS` is true."""
-    if sockets:
-        socket.send_fds(link, [body], [each.fileno() for each in sockets])
-    else:
-        link.sendall(body)
-
-
-def receive_with_sockets(link: socket.socket, max_sockets: int) -> tuple[bytes, list[socket.socket]]:
-    """Wait for a message of `send_with_sockets`. Its body is empty if the other end has closed."""
-    if not PASSES_SOCKETS:
-        return link.recv(1 << 16), []
-    body, descriptors, _, _ = socket.recv_fds(link, 1 << 16, max_sockets)
-    for descriptor in descriptors:
-        os.set_inheritable(descriptor, False)
-    return body, [socket.socket(fileno=each) for each in descriptors]
 
 
 def raise_open_file_limit() -> None:

@@ -56,7 +56,7 @@ class ChildProcess:
         Args:
             watches_parent: The child stops by itself when its parent dies, and receives the terminal's Ctrl-C. Any
                 other child gets its own session, so that its parent decides the order of a shutdown.
-            options: Arguments of `subprocess.Popen`. On Windows, ``pass_fds`` can contain only sockets.
+            options: Arguments of `subprocess.Popen`. On Windows, ``pass_fds`` contains handles.
         """
         if WINDOWS:
             popen = windows.start(

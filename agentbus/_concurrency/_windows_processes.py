@@ -31,6 +31,7 @@ _PROCESS_TERMINATE, _PROCESS_SET_QUOTA = 1, 0x100
 _EXTENDED_LIMITS, _SILENT_BREAKAWAY_OK, _KILL_ON_JOB_CLOSE = 9, 0x1000, 0x2000
 _HANDLE_INHERIT = 1
 _RESTART_FILE = "AGENTBUS_RESTART_FILE"
+_restart_file = os.environ.pop(_RESTART_FILE, "")  # The children of this process must not inherit it.
 
 
 def start(
@@ -93,15 +94,14 @@ def restart(command: Sequence[str], variables: Mapping[str, str]) -> NoReturn:
 
     A child that must restart too writes its `variables` to a file and exits, so that there is no chain of parents.
     """
-    parent, _, name = os.environ.get(_RESTART_FILE, "").partition(":")
-    if parent == str(os.getppid()):
-        Path(name).write_text(json.dumps(dict(variables)), "utf-8")
+    if _restart_file:
+        Path(_restart_file).write_text(json.dumps(dict(variables)), "utf-8")
         os._exit(0)
     request = Path(tempfile.gettempdir(), f"agentbus-restart-{os.urandom(8).hex()}")
     for name in ("SIGINT", "SIGBREAK"):  # The console sends these to the child too.
         signal.signal(signal.Signals[name], signal.SIG_IGN)
     while True:
-        child = start(command, env={**os.environ, **variables, _RESTART_FILE: f"{os.getpid()}:{request}"})
+        child = start(command, env={**os.environ, **variables, _RESTART_FILE: str(request)})
         close_job = kill_with_parent(child.pid)
         status = child.wait()
         close_job()

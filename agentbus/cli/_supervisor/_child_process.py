@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import agentbus
-from agentbus._concurrency._platform import send_with_sockets
 from agentbus._concurrency._process import ChildProcess
+from agentbus._concurrency._socket_passing import send_with_sockets, start_with_sockets
 
 MAX_LINE_BYTES = 1 << 28
 """The limit for one message, which may hold all metrics of a worker."""
@@ -107,15 +107,17 @@ async def start_child(
         environment: The child's environment, if it differs from the environment of this process.
     """
     (lines, their_lines), (replies, their_replies) = socket.socketpair(), socket.socketpair()
-    descriptors = their_lines.fileno(), their_replies.fileno()
     # A file such as queue.py in the working directory must not replace a module that agentbus itself imports.
     safe_path = [] if Path(agentbus.__file__).parents[1] == Path.cwd() else ["-P"]
-    command = [sys.executable, *safe_path, "-m", "agentbus", "run", "--parent={}:{}:{}".format(role, *descriptors)]
+
+    def command(sockets: str) -> list[str]:
+        return [sys.executable, *safe_path, "-m", "agentbus", "run", f"--parent={role}:{sockets}", *words]
+
     with lines, replies, their_lines, their_replies:
         reader, writer = await asyncio.open_connection(sock=lines.dup(), limit=MAX_LINE_BYTES)
         with closing(writer):
-            async with ChildProcess.start(
-                [*command, *words], stop_s=stop_s, watches_parent=True, pass_fds=descriptors, env=environment
+            async with start_with_sockets(
+                command, (their_lines, their_replies), stop_s=stop_s, watches_parent=True, env=environment
             ) as process:
                 their_lines.close()
                 their_replies.close()

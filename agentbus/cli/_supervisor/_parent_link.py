@@ -13,7 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from agentbus._concurrency._platform import exit_within, receive_with_sockets
+from agentbus._concurrency._platform import exit_within
+from agentbus._concurrency._socket_passing import inherited_sockets, receive_with_sockets
 from agentbus.errors import Closed
 
 ORPHAN_S = 3.0
@@ -25,7 +26,7 @@ class ParentLink:
     """Sends messages to the parent, and stops this process when the parent has ended.
 
     Args:
-        option: The value of ``--parent``, which is ``ROLE:DESCRIPTOR:DESCRIPTOR``.
+        option: The value of ``--parent``, which is ``ROLE:SOCKETS``.
         drain_s: How long running handlers may continue after a stop.
 
     Attributes:
@@ -34,11 +35,9 @@ class ParentLink:
     """
 
     def __init__(self, option: str, drain_s: float) -> None:
-        self.role, *descriptors = option.split(":")
+        self.role, _, sockets = option.partition(":")
         self.on_message: Callable[[dict[str, Any]], None] = lambda _: None
-        self._lines, self._replies = (socket.socket(fileno=int(each)) for each in descriptors)
-        self._lines.set_inheritable(False)
-        self._replies.set_inheritable(False)
+        self._lines, self._replies = inherited_sockets(sockets)
         self._drain_s = drain_s
         self._sending = threading.Lock()
         threading.Thread(target=self._read, name="agentbus: parent", daemon=True).start()

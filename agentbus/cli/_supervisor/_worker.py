@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from agentbus._concurrency._platform import PASSES_SOCKETS
+from agentbus._concurrency._socket_passing import PASSES_SOCKETS
 from agentbus._support._shared_listeners import SharedListeners
 from agentbus._support._subjects import worker_number
 from agentbus.agents._agent import Agent, is_singleton
