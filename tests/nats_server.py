@@ -81,7 +81,7 @@ class NatsServer:
         assert self._process is None, "it runs already"
         config = self.folder / f"nats-{self.port}.conf"
         more = self._jetstream if isinstance(self._jetstream, str) else ""
-        store = f'jetstream {{ store_dir: "{self.folder / "js"}", max_mem: 64MB, max_file: 8GB, {more} }}\n'
+        store = f'jetstream {{ store_dir: "{self.folder.as_posix()}/js", max_mem: 64MB, max_file: 8GB, {more} }}\n'
         config.write_text(f"listen: 127.0.0.1:{self.port}\n{store if self._jetstream else ''}{self.extra}\n")
         with (self.folder / "nats.log").open("ab") as log:
             self._process = subprocess.Popen([binary(), "-c", str(config)], stdout=log, stderr=log)
@@ -103,8 +103,9 @@ class NatsServer:
         if process is None:
             return
         with contextlib.suppress(ProcessLookupError):
-            process.send_signal(signal.SIGKILL if kill else signal.SIGTERM)
-            process.send_signal(signal.SIGCONT)  # afterwards: a paused server must read nothing before its end
+            (process.kill if kill else process.terminate)()
+            if os.name == "posix":
+                process.send_signal(signal.SIGCONT)  # afterwards: a paused server must read nothing before its end
         try:
             process.wait(START_S)
         except subprocess.TimeoutExpired:

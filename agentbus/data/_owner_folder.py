@@ -21,7 +21,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, cast
 
-from .._support._file_operations import open_locked, replace_file, sync_path
+from .._support._file_operations import (
+    create_private_folder,
+    open_file,
+    open_locked,
+    replace_file,
+    sync_file,
+    sync_path,
+)
 from ..errors import ConfigurationError, StorageFailed
 
 RECORDS = "records.jsonl"
@@ -75,7 +82,7 @@ class OwnerFolder:
         held: int | None = None
         try:
             try:
-                self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+                create_private_folder(self.path)
                 if (held := open_locked(self.path / "lock")) is None:
                     raise ConfigurationError(
                         f"another owner is using the folder {self.path}. Stop that owner, or give other data its own "
@@ -98,11 +105,11 @@ class OwnerFolder:
             sync_path(self.path.parent)
         content = file.read_bytes()
         records, size = _parse(content, file)
-        self._descriptor = os.open(file, os.O_WRONLY | os.O_APPEND)
+        self._descriptor = open_file(file, os.O_WRONLY | os.O_APPEND)
         os.ftruncate(self._descriptor, size)
         if not content[:size].endswith(b"\n"):
             os.write(self._descriptor, b"\n")
-        os.fsync(self._descriptor)  # a killed process may have left a record that is not yet on the disk
+        sync_file(self._descriptor)  # a killed process may have left a record that is not yet on the disk
         self._size = os.fstat(self._descriptor).st_size
         self._new = False  # If the folder disappears, a restart of the agent must not begin a second budget.
         return records
@@ -124,7 +131,7 @@ class OwnerFolder:
             try:
                 while line:
                     line = line[os.write(descriptor, line) :]
-                os.fsync(descriptor)
+                sync_file(descriptor)
             except OSError as error:
                 try:
                     os.ftruncate(descriptor, self._size)
