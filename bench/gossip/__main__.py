@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import argparse
 
-from bench.membership.figure import Asked
-
 from . import aggregates, incidents
 
-PARTS = {"moving": aggregates.moving_values, "scale": aggregates.step_and_traffic, "incidents": incidents.run}
+PARTS = ("moving", "scale", "incidents")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.gossip", description=__doc__)
     parser.add_argument("--only", choices=PARTS, help="run only this part")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--quick", action="store_true", help="run a smoke test")
+    parser.add_argument("--runs", type=int, help="the number of seeds (default: 5 for moving, 20 for incidents)")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[8, 32, 128], help="the sizes of the fleet for scale")
     options = parser.parse_args()
+    parts = {
+        "moving": aggregates.moving_values(range(options.seed, options.seed + (options.runs or 5))),
+        "scale": aggregates.step_and_traffic(options.nodes, options.seed),
+        "incidents": incidents.run(range(options.seed, options.seed + (options.runs or 20))),
+    }
     missed = False
     for name in [options.only] if options.only else PARTS:
-        for line in PARTS[name](Asked(quick=options.quick, seed=options.seed)):
+        for line in parts[name]:
             target = f" (target {line.bar}: {line.verdict})" if line.bar else ""
             print(f"{line.title}: {line.value:g} {line.unit}".rstrip() + target, flush=True)
             missed |= line.verdict == "missed"

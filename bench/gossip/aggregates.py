@@ -13,15 +13,14 @@ from agentbus import Agent, Context, on_start
 from agentbus.aggregation import Aggregator
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
-from agentbus.messaging._encoding._frames import Frame
+from agentbus.messaging._encoding._frames import Frame, encode_frame
 from agentbus.testing import Simulation
-from bench.membership.figure import Asked, Line
+from bench.membership.figure import Line
 
 DELAY_S = (0.001, 0.005)
 
 
-def moving_values(asked: Asked) -> Iterator[Line]:
-    seeds = range(asked.seed, asked.seed + asked.count(5, 1))
+def moving_values(seeds: range) -> Iterator[Line]:
     wrong = [each for seed in seeds for each in Simulation(seed).run(partial(_follow, Random(seed)))]
     title = f"6 nodes: of {len(wrong)} estimates, None or over 5% outside the true means of the last two epochs"
     yield Line(title=title, value=sum(wrong), most=0)
@@ -63,12 +62,12 @@ class TrafficMeter(Agent):
     def count(self, subject: str, frame: Frame) -> None:
         for kind in ("Aggregate", "AlarmGossip"):
             if kind in subject:
-                self.sent.update({(kind, "frames/s"): 1, (kind, "bytes/s"): frame.ByteSize()})
+                self.sent.update({(kind, "frames/s"): 1, (kind, "bytes/s"): len(encode_frame(frame))})
 
 
-def step_and_traffic(asked: Asked) -> Iterator[Line]:
-    for size in (8,) if asked.quick else (8, 32, 128):
-        yield from Simulation(asked.seed).run(partial(_step, size))
+def step_and_traffic(sizes: list[int], seed: int) -> Iterator[Line]:
+    for size in sizes:
+        yield from Simulation(seed).run(partial(_step, size))
 
 
 async def _step(size: int, sim: Simulation) -> list[Line]:

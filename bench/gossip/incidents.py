@@ -18,7 +18,7 @@ from agentbus import Agent, Context, on
 from agentbus.detection import Alarms, Incident
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench.membership.figure import Asked, Line
+from bench.membership.figure import Line
 
 NODES = tuple(f"web-{number}" for number in range(5))
 DAY = 288
@@ -47,10 +47,10 @@ class IncidentLog(Agent):
         self.latest[incident.id] = incident
 
 
-def run(asked: Asked) -> Iterator[Line]:
-    runs = asked.count(20, 1)
+def run(seeds: range) -> Iterator[Line]:
+    runs = len(seeds)
     counts: Counter[str] = Counter()
-    for seed in range(asked.seed, asked.seed + runs):
+    for seed in seeds:
         counts.update(Simulation(seed).run(partial(_replay, Random(seed))))
     for title in TITLES:
         yield Line(
