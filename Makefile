@@ -10,6 +10,8 @@ DEMO_PACKAGES := annotated-types anyio cffi click cryptography editables h11 hat
     pynacl rich sniffio starlette structlog tomlkit trove-classifiers truststore types-protobuf typing-extensions typing-inspection \
     uvicorn uvloop
 PEERS := .venv-peers
+TASK_QUEUES := .venv-task-queues
+TASK_QUEUE_PACKAGES := celery==5.7.0 dramatiq==2.2.1 taskiq==0.13.0 taskiq-redis==1.2.4 redis==8.2.1 hiredis==3.5.0 packaging uvloop
 NATS_CLIENTS := .venv-clients
 NATS_CLIENT_PACKAGES := nats-py==2.17.0 'nats-core[nkeys]==0.2.0' natsio==1.0.1
 # nats-core and natsio need Python 3.13. The first of these interpreters that is new enough is used.
@@ -41,7 +43,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test test-slow check format help reference docs site site-search proto coverage oldest released bench pins clean
+.PHONY: demo heal test test-slow check format help reference docs site site-search proto coverage oldest released bench bench-task-queues pins clean
 
 demo: $(DEMO)/.ready  ## agents in six processes find anomalies in telemetry (options: ARGS=team, ARGS=learn, ARGS=--secure)
 	$(DEMO)/bin/agentbus demo $(ARGS)
@@ -114,12 +116,15 @@ coverage: $(READY)  ## the test suite with coverage, of child processes too
 bench: $(READY) $(PEERS)/.ready $(NATS_CLIENTS)/.ready  ## every comparison: a table, JSON and a plot in bench/results/
 	$(BIN)/python -m bench $(ARGS)
 
+bench-task-queues: $(READY) $(TASK_QUEUES)/.ready  ## jobs beside Celery, Dramatiq and Taskiq (needs redis-server or micromamba)
+	$(BIN)/python -m bench.task_queues --peers $(TASK_QUEUES) $(ARGS)
+
 pins:  ## newest versions that fit, with hashes, into constraints.txt (needs uv)
 	uv pip compile pyproject.toml --extra dev --extra proto --universal --python-version 3.11 --upgrade \
 	    --generate-hashes --no-annotate --no-header --no-emit-index-url --no-emit-find-links -q -o constraints.txt
 
 clean:  ## removes all environments and the results of benchmarks
-	rm -rf $(VENV) $(DEMO) $(NATS_CLIENTS) $(PEERS) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP_ENVIRONMENTS) $(OPTIMIZED) bench/results build/clients
+	rm -rf $(VENV) $(DEMO) $(NATS_CLIENTS) $(PEERS) $(TASK_QUEUES) $(OLDEST) $(OLDEST)-models $(RELEASED) $(INTEROP_ENVIRONMENTS) $(OPTIMIZED) bench/results build/clients
 
 include tests/interop/targets.mk
 
@@ -163,6 +168,15 @@ $(OLDEST)/.ready: | $(READY)
 $(PEERS)/.ready: pyproject.toml
 	$(PYTHON) -m venv $(PEERS)
 	$(PEERS)/bin/python -m pip install --quiet -e '.[bench-peers]'
+	@touch $@
+
+# The peers run on the same build of Python as agentbus.
+$(TASK_QUEUES)/.ready: | $(READY)
+	@command -v redis-server >/dev/null || command -v micromamba >/dev/null || \
+	    { echo "Redis is missing. Install redis-server, or micromamba so that Redis can be taken from conda-forge."; exit 1; }
+	$(BIN)/python -m venv --clear $(TASK_QUEUES)
+	$(TASK_QUEUES)/bin/python -m pip install --quiet $(TASK_QUEUE_PACKAGES)
+	command -v redis-server || micromamba create --quiet --yes --prefix $(CURDIR)/$(TASK_QUEUES)/redis --channel conda-forge redis-server=8.8.0
 	@touch $@
 
 $(NATS_CLIENTS)/.ready: pyproject.toml

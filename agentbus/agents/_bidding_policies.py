@@ -309,6 +309,9 @@ def cooperative(
       otherwise does the job itself. It pays at most the new cost. A competitive or hybrid agent also pays no more than
       its own payment. The buyer never pays more than the agreed price. A job is never subcontracted twice, after it has
       started, or if its reply is streamed.
+    * Subcontracting cannot speed up jobs that take a millisecond or less. After such jobs, the agent lets further jobs
+      wait for a free handler, without adding them to its backlog. If its handlers slow down, it starts to subcontract
+      within about 30 ms.
     * The behavior stores each bid with the job's message until the buyer has decided, up to 4,096 bids and 64 MiB.
       Beyond that, it discards its oldest bids, and refuses the job if a discarded bid wins.
 

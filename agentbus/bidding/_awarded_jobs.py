@@ -49,6 +49,7 @@ class ActiveContract:
         ended: Whether the job is done, has failed or was abandoned.
         kept: Whether the winner does the job itself instead of subcontracting it.
         stop: Stops the handler, while the handler is running.
+        on_end: Is called once, when the job ends.
     """
 
     contract: Contract
@@ -56,6 +57,7 @@ class ActiveContract:
     ended: bool = False
     kept: bool = False
     stop: Callable[[], None] | None = None
+    on_end: Callable[[], None] | None = field(default=None, init=False, repr=False, compare=False)
 
     def cancel(self) -> None:
         """Stop the handler, or prevent it from starting."""
@@ -73,7 +75,9 @@ class ActiveContract:
 
     def end(self) -> None:
         self.ended = True
-        self.stop = None
+        on_end, self.on_end, self.stop = self.on_end, None, None
+        if on_end is not None:
+            on_end()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,7 @@ import logging
 import sys
 from collections import OrderedDict
 from collections.abc import Mapping
-from functools import partial
+from functools import cache, partial
 from traceback import format_exception
 from typing import TYPE_CHECKING, Any, cast
 
@@ -40,6 +40,8 @@ _LEVELS = {
     "fatal": logging.CRITICAL,
 }
 """The level of each logging method of a structlog logger."""
+_standard_logger = cache(logging.getLogger)
+"""`logging.getLogger` takes a lock, and the level is checked for every bid."""
 
 
 def get_logger(name: str, **bound: object) -> FilteringBoundLogger:
@@ -93,7 +95,7 @@ class _Logger:
 
     def is_enabled_for(self, level: int) -> bool:
         """Whether an event of this level would be logged."""
-        return _configured() is not None or logging.getLogger(self._name).isEnabledFor(level)
+        return _configured() is not None or _standard_logger(self._name).isEnabledFor(level)
 
     def __getattr__(self, method: str) -> Any:
         """Return a logging method such as ``info``, or its awaitable form such as ``ainfo``."""

@@ -30,8 +30,7 @@ def _sides(what: str, width: int, full: int, apart: bool) -> tuple[tuple[Side, S
         Side(mine, partial(ours, width=width, full=full, apart=apart)),
         Side(theirs, partial(raw, width=width, full=full, apart=apart)),
     )
-    bar = 0.75 if apart else 0.9
-    return sides, Comparison(title=what, measure="rate", unit="jobs/s", ours=mine, theirs=theirs, bar=bar)
+    return sides, Comparison(title=what, measure="rate", unit="jobs/s", ours=mine, theirs=theirs)
 
 
 _PAIRS = [

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -33,7 +34,7 @@ from ...messaging._encoding._serialization import Frame, full_name
 from ...messaging._requests._quarantine import is_quarantined
 from ...peers import PeerId
 from .._behaviors._behavior_worker import answer
-from ._subcontracting import Subcontractor, WonJob
+from ._subcontracting import SHORT_S, Subcontractor, WonJob
 
 OPEN = 4096
 """The number of open bids, and of remembered awards, for each behavior."""
@@ -81,8 +82,10 @@ class Bidder:
         "_awards",
         "_decisions",
         "_engagements",
+        "_filling",
         "_held",
         "_host",
+        "_kept",
         "_name",
         "_offer",
         "_open",
@@ -90,6 +93,7 @@ class Bidder:
         "_proposal",
         "_reoffers",
         "_returns",
+        "_short_jobs",
         "_spec",
         "_subject",
         "_taken",
@@ -108,6 +112,10 @@ class Bidder:
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
         self._taken: OrderedDict[JobKey, int] = OrderedDict()  # the number of the award
         self._engagements: dict[JobKey, ActiveContract] = {}  # the awarded jobs that have not ended
+        self._kept: dict[JobKey, tuple[float, float]] = {}  # those that are done here: the cost, and since when
+        # Whether each of the last jobs took at most `SHORT_S`. A pause of the process can make a single job look long.
+        self._short_jobs = (False, False)
+        self._filling = False
         self._awards = 0
         self._held = 0
         self._reoffers = Subcontractor(host, spec, self._decide, self._keep)
@@ -211,15 +219,8 @@ class Bidder:
 
     def queue(self) -> float:
         """The cost of all jobs that were awarded and have not ended, divided by the concurrency."""
-        busy = self._under_way()
-        return sum([engagement.contract.cost for engagement in busy]) / self._spec.concurrency if busy else 0.0
-
-    def _under_way(self) -> list[ActiveContract]:
-        """Returns the unfinished jobs that this agent does itself."""
-        if not self._engagements:
-            return []
-        self._engagements = {key: each for key, each in self._engagements.items() if not each.ended}
-        return [each for each in self._engagements.values() if each.kept]
+        kept = self._kept
+        return sum([cost for cost, _ in kept.values()]) / self._spec.concurrency if kept else 0.0
 
     # -- decisions -------------------------------------------------------------------------------------------------
 
@@ -286,6 +287,7 @@ class Bidder:
             payment=award.payment,
         )
         engagement = ActiveContract(contract)
+        engagement.on_end = partial(self._ended, key)
         self._engagements[key] = engagement
         self._taken[key] = number
         if len(self._taken) > OPEN:
@@ -317,6 +319,9 @@ class Bidder:
         in_parts = frame.asking is not None and frame.asking.window  # a streaming job cannot be subcontracted
         if in_parts or self._awards == known.awards or not self._busy():
             self._keep(won)
+        elif any(self._short_jobs) or self._reoffers.deferred:
+            self._reoffers.defer(won)
+            self._fill_handlers()
         else:
             self._reoffers.take(won)
         self._awards += 1
@@ -324,14 +329,33 @@ class Bidder:
 
     def _busy(self) -> bool:
         """Whether the accepted jobs already use all of the behavior's `concurrency`."""
-        return len(self._under_way()) + len(self._reoffers.tasks) >= self._spec.concurrency
+        return len(self._kept) + self._reoffers.job_count >= self._spec.concurrency
 
     def _keep(self, won: WonJob) -> None:
         """Does the job here."""
         won.engagement.kept = True
         contract = won.engagement.contract
+        self._kept[won.key] = contract.cost, self._host.port.bus.loop.time()
         self._note(won.key, "took it", _TOOK, (self._spec.name, contract.price, contract.payment))
         self._offer(won.order)
+
+    def _ended(self, key: JobKey) -> None:
+        self._engagements.pop(key, None)
+        if (kept := self._kept.pop(key, None)) is not None:
+            _, since_s = kept
+            self._short_jobs = (self._short_jobs[1], self._host.port.bus.loop.time() - since_s <= SHORT_S)
+            self._fill_handlers()
+
+    def _fill_handlers(self) -> None:
+        """Passes deferred jobs to the free handlers, so that a burst runs in one loop iteration and shares frames."""
+        if self._filling:  # a full mailbox ends a job while it is being kept
+            return
+        self._filling = True
+        try:
+            while self._reoffers.deferred and len(self._kept) < self._spec.concurrency and self._host.running:
+                self._reoffers.resume_one()
+        finally:
+            self._filling = False
 
     def _learn(self, known: OpenBid, *, won: bool, price: float) -> None:
         self._policy.history.append(from_fields(Past, (known.cost, known.bid, won, price, known.terms.second_price)))

@@ -4,6 +4,10 @@ Jobs are offered one at a time. The next job is offered when bidding for the pre
 that won it bids with its new cost. A job is subcontracted at most once. `agentbus.agents._bidding_policies` has the
 formula for the payment. The original buyer receives heartbeats meanwhile, as it does for a job in the mailbox.
 
+All bids for a burst of jobs are made before the first award, so one agent often wins the whole burst. If its jobs are
+short, it does them faster than it could offer them. It then defers the offers, and its handlers take the jobs as they
+become free. As soon as the handlers fall behind, all remaining jobs are offered.
+
 Invariants: at most `WAITING` jobs wait to be offered, and the agent does any others itself. Every job is done here,
 passed on, or answered with an error. The original buyer never pays more than its award stated.
 """
@@ -11,6 +15,7 @@ passed on, or answered with an error. The original buyer never pays more than it
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
@@ -37,6 +42,12 @@ from .._behaviors._behavior_worker import answer
 
 WAITING = 1024
 """The number of jobs that may wait to be subcontracted."""
+
+SHORT_S = 0.0015
+"""The approximate time that an offer takes. Subcontracting cannot speed up jobs that end at shorter intervals."""
+
+CHECK_S = 0.015
+"""The interval at which the progress on deferred jobs is checked."""
 
 
 class WonJob(NamedTuple):
@@ -69,9 +80,24 @@ class Subcontractor:
         spec: the behavior.
         decide: returns the agent's current decision about a job.
         keep: does a job on this agent.
+
+    Attributes:
+        deferred: the jobs that wait for a free handler instead of being offered, oldest first.
     """
 
-    __slots__ = ("_decide", "_host", "_jobs", "_keep", "_spec", "_turn", "tasks", "watched")
+    __slots__ = (
+        "_checking",
+        "_decide",
+        "_host",
+        "_jobs",
+        "_keep",
+        "_resumed",
+        "_spec",
+        "_turn",
+        "deferred",
+        "tasks",
+        "watched",
+    )
 
     def __init__(
         self,
@@ -88,6 +114,14 @@ class Subcontractor:
         self._jobs: dict[JobKey, Inbound] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         self.watched = False
+        self.deferred: deque[WonJob] = deque()
+        self._resumed = 0  # the number of deferred jobs that were resumed since the last check
+        self._checking = False
+
+    @property
+    def job_count(self) -> int:
+        """The number of jobs that are deferred or being subcontracted."""
+        return len(self._jobs)
 
     @property
     def port(self) -> Port:
@@ -104,14 +138,65 @@ class Subcontractor:
 
     def take(self, won: WonJob) -> None:
         """Starts a task that subcontracts the job, keeps it or refuses it."""
-        if len(self.tasks) >= WAITING:
+        if self._admit(won):
+            self._start_offer(won)
+
+    def defer(self, won: WonJob) -> None:
+        """Like `take`, but lets the job wait for `resume_one` as long as the handlers keep up."""
+        if self._admit(won):
+            self.deferred.append(won)
+            if not self._checking:
+                self._check_later()
+
+    def resume_one(self) -> None:
+        """Passes the oldest deferred job to a free handler, unless the agent's bid no longer covers its cost."""
+        won = self.deferred.popleft()
+        self._resumed += 1
+        now = self._decide(won.order.frame.payloads[0], won.engagement.contract.terms)
+        # The job will not wait, so the backlog is no part of its cost.
+        if now.refusal is None and now.own_cost <= won.cost and not won.engagement.cancelled:
+            self._release(won)
+        else:
+            self._start_offer(won)
+
+    def _admit(self, won: WonJob) -> bool:
+        """Starts the heartbeats for a job. If too many jobs are waiting, does the job here and returns False."""
+        if len(self._jobs) >= WAITING:
             self._keep(won)
-            return
+            return False
+        self._jobs[won.key] = won.order
+        if not self.watched:
+            self.port.bus.pending.watch(self)
+        return True
+
+    def _release(self, won: WonJob) -> None:
+        self._jobs.pop(won.key, None)
+        self._keep(won)
+
+    def _check_later(self) -> None:
+        # The timer is a task, because a stop awaits the agent's tasks and a restart cancels them.
+        timer = spawn(asyncio.sleep(CHECK_S), f"{self._spec.name}: deferred offers")
+        self.tasks.add(timer)
+        timer.add_done_callback(partial(self._check_progress, self.port.bus.loop.time()))
+        self._checking, self._resumed = True, 0
+
+    def _check_progress(self, since_s: float, timer: asyncio.Task[None]) -> None:
+        self.tasks.discard(timer)
+        self._checking = False
+        # A restarted agent does the jobs, and a stopped agent refuses them.
+        while self.deferred and (timer.cancelled() or self._host.ended):
+            self._release(self.deferred.popleft())
+        # The count means nothing unless a job was waiting during the whole interval.
+        waited = bool(self.deferred) and self.deferred[0].order.received_s <= since_s
+        while self.deferred and waited and self._resumed * SHORT_S < CHECK_S:
+            self._start_offer(self.deferred.popleft())
+        if self.deferred:
+            self._check_later()
+
+    def _start_offer(self, won: WonJob) -> None:
         task = spawn(self._run(won), f"{self._spec.name}: offered once more")
         self.tasks.add(task)
         task.add_done_callback(partial(self._over, won))
-        self._jobs[won.key] = won.order
-        self.port.bus.pending.watch(self)
 
     def _over(self, won: WonJob, task: asyncio.Task[None]) -> None:
         self.tasks.discard(task)
