@@ -52,7 +52,7 @@ class StatisticsPoller:
         last: the latest statistics that were not empty.
     """
 
-    def __init__(self, ask: PollStatistics, expected: Collection[str]) -> None:
+    def __init__(self, ask: PollStatistics, expected: Collection[str] = ()) -> None:
         self._ask = ask
         self._expected = expected
         self.last: Sequence[SubscriberCounts] = ()
@@ -161,7 +161,7 @@ class _Events(Target[Message]):
             if counts.tried or counts.node not in self._tracker.silent:
                 handled[counts.node] += counts.handled
                 failed[counts.node] += counts.failed
-                self.dropped += counts.dropped
+        self.dropped = sum(counts.dropped for counts in self._tracker.done.values())
         self.nodes, self.troubled = handled, failed
 
     @property

@@ -13,7 +13,7 @@ import math
 import numpy as np
 
 from ._cli_options import THRESHOLD
-from ._half_space_trees import WINDOW, Floats, HalfSpaceForest, Ranges, masses
+from ._half_space_trees import NODES, WINDOW, Floats, HalfSpaceForest, Ranges, masses
 
 FENCE = 3.0
 """The number of interquartile ranges by which the log density of an alarm lies below the lower quartile."""
@@ -21,6 +21,8 @@ MIN_DROP = math.log(1.5)
 """The smallest distance of the fence from the quartile, for records that nearly all have the same score."""
 MAX_SHARE = 0.1
 """The largest share of the sampled records that may be alarms."""
+FALLBACK_SHARE = 0.02
+"""The share of alarms if the scores vary so widely that no record could reach the fence."""
 MAX_WINDOWS = 200
 
 
@@ -31,6 +33,8 @@ def choose_threshold(records: Floats) -> float:
     densities = np.log(1.0 - sample_scores(records))
     rare, low, high = (float(np.quantile(densities, share, method="lower")) for share in (MAX_SHARE, 0.25, 0.75))
     fence = min(rare, low - max(MIN_DROP, FENCE * (high - low)))
+    if fence < -math.log(NODES):  # The root's mass gives every record at least this density.
+        fence = float(np.quantile(densities, FALLBACK_SHARE, method="lower"))
     return math.floor((1.0 - math.exp(fence)) * 1e4 + 1) / 1e4
 
 
