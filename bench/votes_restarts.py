@@ -153,7 +153,7 @@ async def host_clerk(identity: str) -> None:
 
 async def decide(node: Node, number: int) -> float:
     """Return the seconds until a new proposal is decided and cosigned."""
-    began_s, ballot, clerk = time.monotonic(), ballot_for(number), ClerkClient(node, CHARTER, 3600)
+    began_s, ballot, clerk = time.monotonic(), ballot_for(number), ClerkClient(node, CHARTER, 60 + number / 100)
     while not (await clerk.ask(ClerkRequest(propose_once=ballot.proposal))).state:  # noqa: ASYNC110
         await asyncio.sleep(0.05)
     for key in KEYS[:3]:

@@ -8,6 +8,7 @@ the queue. After a failure, the next term opens the store again.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -20,8 +21,8 @@ from ..ledger import Folder, InBucket, Signer
 from ..ledger._log_store import FencedBucket
 from ._ballot_box import BallotBox
 from ._ballots import id_of
-from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, SignedProposal
-from ._decision_index import DecisionIndex
+from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequest, DecisionProof, SignedProposal
+from ._decision_index import READS, DecisionIndex
 from ._decision_log import DecisionLog, announce
 from ._refusals import refused
 
@@ -117,7 +118,7 @@ class ClerkTerm:
         attempts, quorum = 0, self._log.sequence.charter.quorum
         while not await self._log.confirm_complete(self._ctx):
             self._lacks_witnesses = True
-            self._trouble = f"the clerk is waiting until {quorum} witnesses have answered"
+            self._trouble = f"the clerk is waiting for answers from {quorum} of its witnesses"
             await asyncio.sleep(backoff_s(attempts, 0.05, WAIT_S))
             if (attempts := attempts + 1) == REPORT_ATTEMPTS:
                 self._ctx.log.error("the clerk decides nothing until its witnesses answer", needed=quorum)
@@ -233,11 +234,16 @@ class ClerkTerm:
         if note is None:
             return reply
         reply.checkpoint, until_s = bytes(note), self._ctx.now() + PAGE_S
+        proofs: deque[DecisionProof] = deque()
         for number in range(first, note.checkpoint.size):
-            if size >= PAGE_BYTES or (size and self._ctx.now() > until_s):
+            if size >= PAGE_BYTES or (size and not proofs and self._ctx.now() > until_s):
                 reply.more = True
                 break
-            reply.records.append(await self._log.proof(number, note))
+            if not proofs:  # Read as many records at once as are likely to fit.
+                fitting = 1 + (PAGE_BYTES - size) * len(reply.records) // max(size, 1)
+                numbers = range(number, note.checkpoint.size)[: min(fitting, READS)]
+                proofs += await asyncio.gather(*(self._log.proof(each, note) for each in numbers))
+            reply.records.append(proofs.popleft())
             size += reply.records[-1].ByteSize()
         return reply
 

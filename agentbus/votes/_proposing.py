@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -42,6 +43,8 @@ AWAITED: ContextVar[list[str]] = ContextVar("awaited proposals")
 """The proposals that the current `enacts` method is waiting for. The voter must go on voting meanwhile."""
 VERIFIED_LOG: ContextVar[DecisionSequence | None] = ContextVar("verified log", default=None)
 """The records that the voter of the current `enacts` method has read, which may be more than it has enacted."""
+LOG_IS_READ: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("log is read")
+"""Waits until that voter has finished its current reading of the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,10 @@ async def propose(
     A proposal does not count as a vote, so the proposer must vote separately. Cancelling the call does not withdraw the
     proposal. The call keeps waiting while a clerk restarts or another clerk takes over.
 
+    In an `@enacts` method, a later decision may already have replaced `Voter.charter`. A message is then proposed under
+    the newest charter. A proposed `Charter` is returned as not accepted, because it would undo the later change. So is
+    any proposal in such a method whose key does not belong to a member.
+
     A refused proposal is not retried. The `reason` of the `Refused` error is one of the following. Only the first two
     are `retryable`, because a new call gets a new deadline.
 
@@ -89,8 +96,7 @@ async def propose(
 
     Args:
         node: A `Node`, or the `Context` of a handler.
-        charter: The charter that is in force, such as `Voter.charter`. In an `@enacts` method, that charter may have
-            been replaced by a later decision, and the proposal is then made under the newest charter.
+        charter: The charter that is in force, such as `Voter.charter`.
         value: A message of at most 256 KiB, or a new `Charter` with the same name, log and witnesses. Put larger data
             into the content store, and propose its address.
         key: The key pair of the member that makes the proposal.
@@ -120,7 +126,16 @@ async def propose(
         raise ConfigurationError(f"deadline_s={deadline_s!r}: use a number of seconds above 0, and at most 366 days")
     payload = _payload(check_charter(charter), value)
     if (log := VERIFIED_LOG.get()) and charter.hash in log.charters:
-        charter = log.charter
+        await LOG_IS_READ.get()()
+        obstacle = _obstacle(charter, log.charter, value, check_key_pair(key))
+        if not obstacle:
+            charter = log.charter
+        elif id is None or (await outcome_of(node, charter, type(value), key=key, id=id)).state == "unknown":
+            # After an error, the method would be called again forever.
+            name = charter.member_of(key.key) or ""
+            return Decision(
+                accepted=False, number=-1, value=value, id="", proposer=name, reason=obstacle, chosen_id=id or ""
+            )
     deadline_us = bus_of(node).clock_us() + int(deadline_s * 1e6)
     nonce = random.randbytes(16) if id is None else nonce_for(id)  # It is not a secret, and a simulation seeds it.
     ballot = Ballot.create(charter, type_name_of(type(value)), payload, deadline_us, nonce, check_key_pair(key))
@@ -162,6 +177,13 @@ async def outcome_of(node: Speaker, charter: Charter, kind: type[T], *, key: Key
         return ProposalOutcome("unknown")
     decision = _decision(reply, *_first_in(reply, asked, charter), kind)
     return ProposalOutcome("open" if decision is None else "accepted" if decision else "not accepted", decision)
+
+
+def _obstacle(given: Charter, newest: Charter, value: Message | Charter, key: KeyPair) -> str:
+    """Return why an `enacts` method cannot make a new proposal under the newest charter, or an empty string."""
+    if newest.member_of(key.key) is None:
+        return "the proposer is not a member"
+    return "the charter was replaced" if isinstance(value, Charter) and given.hash != newest.hash else ""
 
 
 def _payload(charter: Charter, value: Message | Charter) -> bytes:

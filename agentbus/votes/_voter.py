@@ -47,7 +47,7 @@ from ._charter import Charter, check_charter, type_name_of
 from ._client import RETRY_S, ClerkClient
 from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
 from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
-from ._proposing import AWAITED, VERIFIED_LOG
+from ._proposing import AWAITED, LOG_IS_READ, VERIFIED_LOG
 
 A = TypeVar("A")
 T = TypeVar("T", bound=Message | Charter)
@@ -80,8 +80,9 @@ def votes(kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
     The same holds for unknown enum values, and a warning is logged. The method is called once for each open proposal,
     and several calls can run at once. The voter first enacts the decisions that the clerk had logged when it listed the
     proposal. To prevent a deadlock, it waits only 2 s while an `@enacts` method is itself waiting in `propose`. The
-    voter's state and `Voter.charter` then lack the later decisions. An `@enacts` method must not wait for this voter's
-    vote in any other way.
+    voter's state and `Voter.charter` then lack the later decisions. A ``@votes(Charter)`` method is the exception. It
+    is called only when `Voter.charter` is the charter that the proposal would replace. An `@enacts` method must not
+    wait for this voter's vote in any other way.
 
     Args:
         kind: A message class, or `Charter` for changes of the charter.
@@ -152,6 +153,9 @@ class Voter(Agent):
     the log cannot be read for 2 s, or if an `@enacts` method keeps failing. An `@enacts` method must not wait for a
     voter's handlers, because they may be waiting too. The start takes time in proportion to the log's length, because
     the voter verifies every decision, even with a saved `enacted`.
+
+    A starting copy of a voter receives its share of the requests, even if another copy is ready. To keep a second copy
+    as a standby instead, set ``singleton = True``.
 
     Without a saved `enacted_root`, a voter cannot detect a fork that occurred before the voter started.
 
@@ -239,6 +243,7 @@ class _VoterSession:
         self._gate = _close_gate(ctx)
         self._read_problem = self._enact_problem = ""
         self._restored_size, self._restored_root = _parse_root(voter.enacted_root)
+        self._not_reading = asyncio.Event()
         self._awaited: list[str] = []
         self._progress = asyncio.Event()  # It is set and replaced when records have been read or enacted.
         self._reported: dict[str, tuple[int, float]] = {}  # Maps each problem to the log's size and the time.
@@ -323,6 +328,7 @@ class _VoterSession:
 
     async def _read_log(self) -> None:
         skipped: list[tuple[int, str]] = []
+        self._not_reading.clear()
         try:
             async with aclosing(self._clerk.records(self._sequence.size)) as records:
                 async for proof in records:
@@ -342,6 +348,7 @@ class _VoterSession:
             if self._clerk.checkpoint:
                 self._sequence.check_checkpoint(self._clerk.checkpoint)
         finally:
+            self._not_reading.set()
             self._notify()
             if skipped:
                 first, why = skipped[0]
@@ -352,9 +359,11 @@ class _VoterSession:
     async def enact(self) -> None:
         """Pass the decisions to the voter's methods, in order."""
         VERIFIED_LOG.set(self._sequence)
+        LOG_IS_READ.set(self._not_reading.wait)
         while True:
             accepted, proof = await self._decided.get()
             self._voter.charter = accepted.successor or self._sequence.charters[accepted.ballot.proposal.charter_hash]
+            self._notify()
             if proof.number > self._voter.enacted:
                 handler = self._enactments.get(accepted.ballot.proposal.type)
                 if handler and self._can_decode(handler[0], accepted, proof.number):
@@ -434,6 +443,8 @@ class _VoterSession:
             self._ctx.log.warning("no vote is cast on a proposal", proposal=ballot.id, why=str(error))
             return
         await self._catch_up(log_size)
+        while handler[0] is Charter and self._voter.charter != charter:  # A comparison with it would hide changes.
+            await self._progress.wait()
         if ballot.id in self._sequence.numbers or charter.hash != self._sequence.charter.hash:
             return  # The proposal has ended meanwhile.
         opinion = await self._until_done(handler[1], partial(value_of, handler[0], stored.proposal.payload))

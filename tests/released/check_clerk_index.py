@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.errors import StorageFailed
+from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.ledger import Folder, InBucket, download, verify
 from agentbus.market import audit
 from agentbus.security import Identity
@@ -86,6 +86,8 @@ async def test_clerks_and_voters_of_both_releases_share_an_indexed_log(tmp_path)
             await download(copy, tmp_path / "log")
             with pytest.raises(StorageFailed, match="no transactions"):
                 await audit(hall)
+            with pytest.raises(Unauthorized, match="'escrow' in the realm 'default' is missing"):
+                await audit(hall.transport)
     (tmp_path / "log" / segment.key.removeprefix("clerk.")).write_bytes(segment.value)
     assert (await asyncio.to_thread(verify, tmp_path / "log")).ok
     await released("-m", "agentbus", "audit", "verify", "log")

@@ -7,7 +7,7 @@ import pytest
 
 from agentbus import Message, Supervision, every, on, rpc
 from agentbus.errors import Busy, ConfigurationError
-from agentbus.votes import Charter, CharterDiff, enacts, propose
+from agentbus.votes import Charter, CharterDiff, enacts, propose, votes
 from bench.votes_restarts import history
 from tests.votes.city import CHARTER, KEYS, NAMES, WITHOUT_WEST, Member, Undo, Use, ballot, city, clerk, witnesses
 from tests.votes.test_voting import NORTH, forge, simulated
@@ -174,6 +174,40 @@ async def test_starting_voter_proposes_and_votes_although_its_charter_was_replac
     await sim.node("north", agents={"clerk": clerk(), "guard": (guard := Regretting())})
     assert not await admits(hall)
     assert guard.seen == [3, 4]
+
+
+@simulated
+async def test_enacts_method_cannot_undo_a_later_charter_or_propose_for_a_former_member(sim):
+    class Amending(Member):
+        @enacts(Use)
+        async def use(self, decision, ctx):
+            for chosen in (None, "weights") if decision.number == 0 else ():
+                amended = replace(self.charter, weights={"north": 2})
+                self.seen.append((await propose(ctx, self.charter, amended, key=self.key, id=chosen)).reason)
+
+    hall, *_ = await after_removal(sim)
+    north, west = Amending("north"), Amending("west")
+    node = await sim.node("both", agents={"clerk": clerk(), "north": north, "west": west})
+    await sim.until(lambda: not node.not_ready)
+    assert (north.seen, west.seen) == (["the charter was replaced"] * 2, ["the proposer is not a member"] * 2)
+    assert (await propose(hall, WITHOUT_WEST, Undo(), key=NORTH)).number == 3
+
+
+@simulated
+async def test_vote_on_a_charter_waits_until_the_voter_has_the_charter_in_force(sim):
+    class Waiting(Member):
+        @enacts(Use)
+        async def use(self, decision, ctx):
+            await propose(ctx, self.charter, Undo(version=200), key=self.key, deadline_s=10)
+
+        @votes(Charter)
+        async def amend(self, proposal, ctx):
+            self.seen.append(list(self.charter.diff(proposal).added))
+
+    hall, *_ = await after_removal(sim)
+    await sim.node("north", agents=[clerk(), voter := Waiting("north")])
+    assert not await propose(hall, WITHOUT_WEST, CHARTER, key=NORTH, deadline_s=15)
+    assert voter.seen == [["west"]]
 
 
 @simulated

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ..._lowlevel import DEFAULT_REALM, Speaker, hub_transport, transport_and_realm
 from ..._lowlevel.storage import attach_bucket, last_confirmed
-from ...errors import StorageFailed
+from ...errors import StorageFailed, Unauthorized
 from ...transports._interface import Transport
 from ._codec import read_record
 from ._model import (
@@ -186,6 +186,7 @@ async def audit(
     Raises:
         StorageFailed: The ledger does not exist or has no transactions. Or its stream did not respond, or kept
             receiving messages until the timeout.
+        Unauthorized: The realm has identities, and does not declare the ledger or let this node read it.
     """
     transport, realm = transport_and_realm(transport, realm)
     bucket = await attach_bucket(transport, realm, bucket_name(ledger))
@@ -214,7 +215,11 @@ async def audit(
         ) from None
     except StorageFailed as error:
         raise StorageFailed(f"{what} is missing or cannot be read ({error}). {remedy}") from error
+    except Unauthorized as error:  # With identities, nobody may read a ledger that the realm does not declare.
+        raise Unauthorized(f"{what} is missing, or this node may not read it. {remedy}") from error
     result = auditor.audit()
     if not written or (result.sound and not result.transactions):
-        raise StorageFailed(f"{what} has no transactions, so there is nothing to audit. {remedy}")
+        empty = StorageFailed(f"{what} has no transactions, so there is nothing to audit. {remedy}")
+        empty.retryable = False
+        raise empty
     return result
