@@ -29,10 +29,10 @@ if TYPE_CHECKING or WINDOWS:
 
 def start_daemon(command: Sequence[str], lock: int, **options: Any) -> Popen[bytes]:
     """Start a daemon that inherits a lock of `open_locked`. Its last argument is the number for `inherited_lock`."""
-    from subprocess import DEVNULL, PIPE, Popen
+    from subprocess import PIPE, Popen
 
     if not WINDOWS:
-        return Popen[bytes]([*command, str(lock)], stdout=DEVNULL, pass_fds=(lock,), start_new_session=True, **options)
+        return Popen[bytes]([*command, str(lock)], pass_fds=(lock,), start_new_session=True, **options)
     handle = _win32.handle_of(lock)
     command, options = [*command, str(handle)], options | {"handles": [handle], "stdout": PIPE}
     try:

@@ -18,6 +18,12 @@ if TYPE_CHECKING:
     from typing import Any
 
 _UNSAFE = "[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
+WINDOWS_JSON_HINT = (
+    r""". In cmd.exe, write "{\"a\": 1}" instead. In PowerShell, write '{"a": 1}' | agentbus call AGENT TYPE -"""
+    if sys.platform == "win32"
+    else ""
+)
+"""The end of an error that recommends single quotes around JSON."""
 _SHELL_ESCAPES = {"\\": "\\\\", "'": "\\'", "\n": "\\n", "\t": "\\t", "\r": "\\r"}
 
 
@@ -66,6 +72,10 @@ def shell_word(word: str | os.PathLike[str]) -> str:
     text = os.fspath(word)
     if not isinstance(word, str) and text.startswith("-"):
         text = f"./{text}"  # a command would take the path for an option
+    if sys.platform == "win32" and not needs_escapes(text) and not set(text) & set('"%$`!\u201c\u201d\u201e'):
+        # cmd.exe knows only double quotes. The excluded characters would be special inside them.
+        plain = text.replace("\\", "/")
+        return text if shlex.quote(plain) == plain else f'"{text}"'
     if not needs_escapes(text):
         return shlex.quote(text)
     return f"$'{''.join(map(_shell_escaped, text))}'"

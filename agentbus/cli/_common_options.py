@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from math import inf
 from typing import Any, NamedTuple, cast
 
-from agentbus._text._terminal_escaping import listed_name, shell_command
+from agentbus._text._terminal_escaping import WINDOWS_JSON_HINT, listed_name, shell_command
 
 from ._error_output import UsageError
 from ._output import line, record
@@ -170,7 +170,9 @@ def read_json(text: str, example: str = """'{"room": "hall"}'""") -> Any:
     try:
         return json.loads(text)
     except ValueError as error:
-        raise UsageError(f"not JSON: {error}. In a shell, write it between single quotes, as in {example}") from None
+        raise UsageError(
+            f"not JSON: {error}. In a shell, write it between single quotes, as in {example}{WINDOWS_JSON_HINT}"
+        ) from None
     except RecursionError:
         raise UsageError("the JSON is nested too deeply to be read") from None
 

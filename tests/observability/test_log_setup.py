@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import pty
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -186,7 +185,7 @@ structlog.get_logger("agentbus").info("up", agent="hall")
     ("out", "err", "coloured"), [(True, True, True), (False, True, False), (True, False, False), (False, False, False)]
 )
 def test_colours_are_for_terminals_only(out: bool, err: bool, coloured: bool) -> None:
-    master, slave = pty.openpty()
+    master, slave = os.openpty()
     unread, written = os.pipe()
     try:
         streams = {"stdout": slave if out else written, "stderr": slave if err else written}

@@ -36,7 +36,7 @@ from functools import partial
 
 from agentbus._inspection._discovery import ServiceEndpoint
 from agentbus._inspection._queries import CommandConnection
-from agentbus._text._terminal_escaping import json_text
+from agentbus._text._terminal_escaping import WINDOWS_JSON_HINT, json_text
 from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
 from agentbus.messaging._encoding._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.transports._interface import Headers
@@ -102,7 +102,10 @@ def _words(arguments: Namespace) -> tuple[str, str, str]:
     wanted = 1 if arguments.any else 2
     if not wanted <= len(words) <= wanted + 1:
         form = "--any TYPE [JSON]" if arguments.any else "AGENT TYPE [JSON]"
-        raise UsageError(f"wrong number of arguments. Write agentbus call {form}, with the JSON between single quotes")
+        raise UsageError(
+            f"wrong number of arguments. Write agentbus call {form}, with the JSON between single quotes"
+            + WINDOWS_JSON_HINT
+        )
     agent = "" if arguments.any else words.pop(0)
     return agent, words[0], words[1] if len(words) == 2 else "{}"
 

@@ -208,7 +208,7 @@ def start_guardian(folder: Path, lock: ServerLock, config: str) -> None:
         lock.forget()
 
 
-def spawn(folder: Path, lock: ServerLock, plan: Plan) -> subprocess.Popen[bytes]:
+def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int = subprocess.DEVNULL) -> subprocess.Popen[bytes]:
     """Start a guardian process, and send it its plan. The lock is the only descriptor that it inherits.
 
     Raises:
@@ -223,7 +223,9 @@ def spawn(folder: Path, lock: ServerLock, plan: Plan) -> subprocess.Popen[bytes]
     output = open_file(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     try:
         command = [sys.executable, "-I", "-S", script, str(folder)]
-        child = start_daemon(command, lock.fd, stdin=subprocess.PIPE, stderr=output, env=environment, cwd=folder)
+        child = start_daemon(
+            command, lock.fd, stdin=subprocess.PIPE, stdout=stdout, stderr=output, env=environment, cwd=folder
+        )
     except (OSError, ValueError) as error:
         raise ServerFailed(f"can't start {sys.executable!r} as the embedded server's guardian: {error}") from error
     finally:

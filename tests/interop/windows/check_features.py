@@ -12,6 +12,7 @@ import pytest
 import agentbus
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus._support._file_operations import open_locked, replace_file, sync_tree
+from agentbus._text._terminal_escaping import shell_command
 from agentbus.cli._main import COMMANDS, main
 from agentbus.errors import AgentBusError, ConfigurationError, ContentFailed
 from agentbus.ledger import Ed25519, Folder, Kind, Ledger, Record
@@ -55,6 +56,15 @@ def test_every_command_has_its_help() -> None:
 def test_a_missing_command_names_the_remedy(words: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(words.split()) in (1, 2)
     assert "WSL" in capsys.readouterr().err
+
+
+def test_json_in_single_quotes_gets_the_form_for_cmd(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["call", "greeter", "greet", "'{name:", "world}'"]) == 2
+    assert "cmd.exe" in capsys.readouterr().err
+
+
+def test_suggested_commands_quote_paths_for_cmd() -> None:
+    assert shell_command(r"C:\a", r"C:\a b", "a&b") == r'C:\a "C:\a b" "a&b"'
 
 
 async def test_missing_features_name_the_remedy_and_the_node_continues() -> None:
