@@ -194,9 +194,9 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
         print(f"first start with {decisions} decisions and no index: {await decide(node, decisions):.1f} s", flush=True)
         began_s, voter = time.monotonic(), Agreeing(CHARTER, KEYS[9])
         await node.add(voter, name="voter")
-        for _ in range(decisions + 1):
+        for _ in range(sample := min(decisions, 2000)):
             await voter.enacted_s.get()
-        print(f"start of a voter: {time.monotonic() - began_s:.1f} s", flush=True)
+        print(f"start of a voter, first {sample} decisions: {time.monotonic() - began_s:.1f} s", flush=True)
         await node.remove("voter")
         standbys = [("this version", ROOT, age_s) for age_s in (5, 5, 0, 0)]
         standbys += [(name, tree, 5) for name, tree in reference.items()]

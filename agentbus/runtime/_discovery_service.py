@@ -261,7 +261,7 @@ class DiscoveryService:
         data = agent_data(cell.statistics())
         if outages := self._outages(cell):
             data["outages"] = outages
-        metadata = {"state": cell.state}
+        metadata = {"state": cell.reported_state}
         return {
             "name": cell.name,
             "id": self._id(cell),

@@ -80,6 +80,7 @@ async def check_behaviors_wait(sim, guard):
     guard.pause_s = 20
     node = await sim.node("north", agents={"guard": guard, "clerk": clerk()})
     assert node.not_ready == "the agent 'guard' has not enacted its log of decisions yet"
+    assert node.cells["guard"].statistics().state == "starting"
     await hall.publish(Visit())
     await hall.publish(Parcel(), durable=True)
     assert not await admits(hall)

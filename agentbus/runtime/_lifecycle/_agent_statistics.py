@@ -54,7 +54,12 @@ def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> A
     for name, counters in ticks.items():
         behaviors[name] = counters.copy()
     statistics = AgentStatistics(
-        name=host.name, state=host.state, restarts=restarts, queued=queued, behaviors=behaviors, durables=durables
+        name=host.name,
+        state=host.reported_state,
+        restarts=restarts,
+        queued=queued,
+        behaviors=behaviors,
+        durables=durables,
     )
     return source.add_to(statistics) if source else statistics
 

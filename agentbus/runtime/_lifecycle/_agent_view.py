@@ -110,6 +110,11 @@ class AgentHost(ABC):
     def holds_back(self) -> bool:
         return self.gate is not None
 
+    @property
+    def reported_state(self) -> State:
+        """The state that operators see. An agent that holds back its messages is still starting."""
+        return "starting" if self.state == "running" and self.holds_back else self.state
+
     @abstractmethod
     def failed(self, behavior: str, error: Exception) -> None:
         """See `AgentView.failed`."""
