@@ -23,6 +23,7 @@ from ..agents._streamed_replies import Answer
 from ..errors import (
     AgentBusError,
     BudgetExceeded,
+    Busy,
     Closed,
     ConfigurationError,
     DeadlineExceeded,
@@ -50,6 +51,8 @@ RELEASE_S = 15.0
 """Seconds for which a seller that has been paid is asked to release the rest of the locked funds."""
 ATTEMPTS = 200
 """How often a call is sent before it must have reached a process that has its tab."""
+RESENDS = 2
+"""How often a request is sent again after a process has rejected it, as a stopping process does with its queue."""
 OTHER_PROCESS_S = 5.0
 """Seconds for which a refused listing is offered again, because another process of the seller may still accept it."""
 REPORT_EVERY = 1024
@@ -76,7 +79,8 @@ async def hire(
     so give each process of a busy seller its own agent name.
 
     A change of `credit` does not invalidate a listing. During a rolling update that changes a price or the account,
-    calls go to the processes that match the listing, and are refused only when no such process is left.
+    calls go to the processes that match the listing, and are refused only when no such process is left. A call that
+    a stopping or overloaded process rejects before its handler starts is sent up to twice more, and then raises `Busy`.
 
     A `Refused` error has one of these values in `reason`, which is empty if the handler itself has refused. Only the
     first three are `retryable`.
@@ -323,10 +327,14 @@ class Tab:
     async def _request_tab(self, asked: OpenTab) -> TabOpened:
         """Ask until a process accepts the listing. The broker gives each request to a random process of the seller."""
         now, seller = asyncio.get_running_loop().time, self.listing.agent
-        deadline, refusals = now() + OTHER_PROCESS_S, 0
+        deadline, refusals, rejections = now() + OTHER_PROCESS_S, 0, 0
         while True:
             try:
                 return await self._speaker.request(asked, TabOpened, to=seller)
+            except Busy:
+                if (rejections := rejections + 1) > RESENDS:
+                    raise
+                continue
             except Refused as error:
                 refusals += 1
                 if error.reason not in ("new price", "terms") or refusals == ATTEMPTS or now() >= deadline:
@@ -470,7 +478,7 @@ class TabAnswer(Generic[R]):
     async def __anext__(self) -> R:
         if self._answer is None:
             raise Closed("a streaming reply can be read only within its block. Write `async with tab.stream(...)`")
-        attempts = 0
+        attempts = rejections = 0
         while True:
             try:
                 part = await self._answer.__anext__()
@@ -489,9 +497,13 @@ class TabAnswer(Generic[R]):
                     text = f"{self._tab.listing.agent!r} rejects the tabs that it has opened. Check its log"
                     raise refused("no tab", text) from None
                 self._tab._unknown(tab)
-            except AgentBusError:
+            except AgentBusError as error:
+                rejected = isinstance(error, Busy) and any(
+                    each.not_started for each in AnswerControl(self._answer).requests
+                )
                 await self._leave(report=True)
-                raise
+                if not rejected or self._cost or (rejections := rejections + 1) > RESENDS:
+                    raise
             await self._send()
 
     async def _send(self) -> None:

@@ -13,6 +13,7 @@ from agentbus.errors import (
     AgentBusError,
     AgentStopped,
     BudgetExceeded,
+    Busy,
     Closed,
     ConfigurationError,
     DeadlineExceeded,
@@ -236,6 +237,32 @@ def test_calls_succeed_during_a_rolling_update(change):
         assert tab.paid == calls * cost(1) == await earned(bank) > 0
 
     Simulation(seed=1).run(scenario)
+
+
+@simulated
+async def test_only_calls_that_a_stopping_process_has_not_started_are_sent_again(sim):
+    handled = []
+
+    class Slow(WithAccount):
+        @rpc(Word, Word)
+        @priced(call=10)
+        async def echo(self, word, ctx):
+            handled.append(word.text)
+            await asyncio.sleep(1)
+            if word.text == "fail":
+                raise Busy("partly done")
+            return word
+
+    _, buyer = await market(sim, Slow())
+    async with hire(buyer, (await listings(buyer, Word, to="shop"))[0], limit=50) as tab:
+        with pytest.raises(Busy, match="partly done"):
+            await tab.request(Word(text="fail"), Word)
+        calls = asyncio.gather(*(tab.request(Word(text=text), Word) for text in "abcde"))
+        await sim.sleep(0.5)
+        await sim.node("updated", agents={"shop": Slow()})
+        await sim.stop("store")
+        assert [word.text for word in await calls] == list("abcde")
+    assert (sorted(handled), tab.paid) == ([*"abcde", "fail"], 50)
 
 
 @simulated
