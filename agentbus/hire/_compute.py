@@ -99,7 +99,9 @@ async def compute(
 
     A chunk goes to another provider if its provider dies. If its run takes three times the job's median and at least a
     second, it gets one spare copy, but only when no new chunk is waiting. Each copy that ends before the job is paid.
-    The job searches for further providers every few seconds, and they join at their listed price.
+    The job searches for further providers every few seconds, and they join at their listed price. If that price is
+    above the average, they get work only while `limit` covers two such runs of each remaining chunk, or if no cheaper
+    provider can run a chunk.
 
     A provider that is restarting, unreachable or `crowded` is retried for a minute, during which interrupted
     runs do not count as failures, and the job waits if it needs that provider. A provider gets no more work if it fails
@@ -145,9 +147,11 @@ async def compute(
         id: A name under which the job can be continued, of up to 128 letters, digits, ``-`` and ``_``.
         folder: The folder for the file ``ID.job``, which stays until you delete it. The default is ``jobs/REALM`` in
             `AGENTBUS_HOME`. In a container, use a persistent volume. The same id in another folder is another job.
+            If you restore an older copy of the file, `limit` and `Job.paid` omit what was paid since the copy.
         on_checked: A function or coroutine function that receives a chunk's index and result as soon as two providers
             agree on it. Use ``check="all"`` to receive every result. A continued job first passes the stored checked
-            results again. A chunk is also passed again if both providers turn out to cheat and its result changes.
+            results again, even if no provider is running.
+            A chunk is also passed again if both providers turn out to cheat and its result changes.
             No run starts during the call, and an exception ends the job.
 
     Raises:

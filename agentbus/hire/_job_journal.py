@@ -87,22 +87,30 @@ class JobJournal:
 
     def load(self) -> None:
         """Read the file. A last line that a crash has cut short is overwritten by the next record."""
+        description: Mapping[str, object] | None = self._description
         with _file_errors(self.path), self.path.open("rb") as file:
             for line in file:
                 if not line.endswith(b"\n"):
                     break
                 record = _decode(line)
                 if not self._size:
-                    self._check_same_job(record)
+                    description = record
                 elif record is None:
                     self.damaged += 1
                 else:
                     self._apply(record)
                 self._size += len(line)
+                if description is None or description.get("format") != self._description["format"]:
+                    raise JournalFailed(
+                        f"{self.path} is damaged, or is not a job of this version. Restore the file, or use another id"
+                    )
+            if self.damaged or any(tab.bill or tab.opening for tab in self.tabs.values()):
+                self._check_same_job(description)
+            else:  # Nothing was delivered or is still open, so a corrected call may use the id.
+                os.truncate(self.path, 0)
+                self._size = 0
 
-    def _check_same_job(self, stored: dict[str, Any] | None) -> None:
-        if stored is None:
-            raise JournalFailed(f"{self.path} is damaged, or is not a job. Restore the file, or use another id")
+    def _check_same_job(self, stored: Mapping[str, object]) -> None:
         changes = [
             "other chunks" if name == "chunks" else f"{name}={stored.get(name)!r} instead of {value!r}"
             for name, value in self._description.items()
@@ -167,7 +175,6 @@ class JobJournal:
         """Write without yielding to the event loop, so that no payment can overtake a result."""
         if self._failure is not None:  # A later payment might otherwise cover a result that is not stored.
             raise self._failure
-        # An attempt that never opens a tab leaves the id free.
         rest = (b"" if self._size else _encode(self._description)) + _encode({"kind": kind, "tab": tab, **fields})
         try:
             with _file_errors(self.path):

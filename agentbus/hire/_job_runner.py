@@ -152,9 +152,10 @@ class JobRunner:
     def _join(self, offers: dict[str, Listing]) -> bool:
         """Add the providers that may get work, and return whether there were any."""
         joining = [listing for listing in offers.values() if self._may_join(listing)]
+        late = bool(self._tabs.offers)
         for listing in joining:
             self._tabs.join(listing)
-            self._job.join(listing.agent, price_of(listing))
+            self._job.join(listing.agent, price_of(listing), late=late)
         return bool(joining)
 
     def _may_join(self, listing: Listing) -> bool:
@@ -262,9 +263,11 @@ class JobRunner:
         if not chunk.witnesses:
             return
         if trap := chunk.result.trap:
+            new_id = ". Such a change needs a new id, so leave out the chunks in this error's `results` and `unchecked`"
             error = AllFailed(
                 f"the program fails on chunk {index}: {trap}. Two providers report this trap. Correct the program or "
-                "the chunk, raise fuel or memory, or allow a refused call with fixed_clock or seeded_random",
+                "the chunk, raise fuel or memory, or allow a refused call with fixed_clock or seeded_random"
+                + (new_id if self._tabs.journal else ""),
                 failures={witness: HandlerFailed(trap, error_type="Trap") for witness in sorted(chunk.witnesses)},
             )
             error.retryable = False

@@ -115,6 +115,7 @@ class CheckedJob(Generic[V]):
         self._busy: dict[str, tuple[int, float]] = {}
         self._streaks: dict[str, list[int]] = {name: [] for name in prices}  # the chunks that it failed in a row
         self._absent: set[str] = set()
+        self._dear: set[str] = set()  # the late providers whose price is above the average
         self._sampled: set[str] = set()  # the providers whose current run was chosen for a check
         self._durations: list[float] = []
 
@@ -122,8 +123,11 @@ class CheckedJob(Generic[V]):
     def done(self) -> bool:
         return self._started == len(self.chunks) and not self.pending
 
-    def join(self, provider: str, price: int) -> None:
-        """Add a provider that is idle and not a cheat."""
+    def join(self, provider: str, price: int, *, late: bool = False) -> None:
+        """Add a provider that is idle and not a cheat. A `late` provider was not there when the limit was chosen."""
+        self._dear.discard(provider)
+        if late and price * len(self.active) > sum(self._prices[name] for name in self.active):
+            self._dear.add(provider)
         self.active[provider] = None
         self._prices[provider] = price
         self._streaks[provider] = []
@@ -196,13 +200,20 @@ class CheckedJob(Generic[V]):
         """
 
         def rank(name: str) -> tuple[int, int]:
-            price = self._prices[name]
-            return self.chunks[index].failures[name], price if price * len(self.chunks) > self._limit else 0
+            return self.chunks[index].failures[name], self._prices[name] if self._too_expensive(name) else 0
 
         own = rank(provider)
         return own == (0, 0) or not any(
             rank(other) < own and self._may_run(other, index) and not self._overdue(other) for other in self.active
         )
+
+    def _too_expensive(self, provider: str) -> bool:
+        price = self._prices[provider]
+        if provider in self._dear:  # It must not use up a limit that is enough without it.
+            remaining = len(self.chunks) - self._started + len(self.pending)
+            if self.spent + 2 * remaining * price > self._limit:
+                return True
+        return price * len(self.chunks) > self._limit
 
     def _overdue(self, provider: str) -> bool:
         late = provider in self._busy and self.chunks[self._busy[provider][0]].running[provider]

@@ -46,6 +46,8 @@ async def test_a_limit_covers_all_attempts_and_a_finished_job_needs_no_provider(
 async def test_an_id_is_refused_for_another_job(running, options):
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
         same = {"address": address, "chunks": [b"ab", b"c"], **options}
+        with pytest.raises(AllFailed, match="max_fuel"):  # An attempt that has cost nothing leaves the id free.
+            await run(node, **same, fuel=10**12)
         job = await run(node, **same)
         for change in (
             {"address": await node.content.put(RANDOM)},
@@ -142,7 +144,7 @@ async def test_a_damaged_result_runs_again(running, options):
 async def test_a_stored_trap_is_not_paid_again(running, options):
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
         for _ in range(2):
-            with pytest.raises(AllFailed, match="chunk 0: unreachable"):
+            with pytest.raises(AllFailed, match=r"chunk 0: unreachable.*new id"):
                 await run(node, address, [b"!"], **options)
             assert await spent(node) == 20
 

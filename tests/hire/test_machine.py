@@ -107,3 +107,16 @@ def test_the_stored_results_of_a_cheat_run_again():
     assert job.assign("c", 0.0) == 0
     job.finished("c", "right", 1.0)
     assert (job.cheats, list(job.pending), job.spent, record["a"]) == (["a"], [1, 2], 4, 0)
+
+
+@pytest.mark.parametrize(
+    ("price", "limit", "helps"), [(24, 800, False), (11, 800, False), (24, 1000, True), (10, 800, True)]
+)
+def test_a_late_provider_does_not_use_up_a_limit_that_was_enough(price, limit, helps):
+    record = {}
+    job = CheckedJob(40, {"a": 10, "b": 10}, limit, record, adaptive=False, random=random.random)
+    job.join("late", price, late=True)
+    while busy := [name for name in ("late", "a", "b") if job.assign(name, 0.0) is not None]:
+        for name in busy:
+            job.finished(name, "right", 0.0)
+    assert (job.done, "late" in record) == (True, helps)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from ..._lowlevel import Speaker, hub_transport, transport_and_realm
 from ..._lowlevel.storage import attach_bucket, last_confirmed
 from ..._support._storage_defaults import STORAGE_S
-from ...errors import EscrowRefused, StorageFailed
+from ...errors import EscrowRefused, StorageFailed, Unauthorized
 from ...storage import Bucket
 from ...transports._interface import Transport
 from .._model import Reason
@@ -82,6 +82,11 @@ async def read_statement(speaker: Speaker, ledger: str, account: str, last: int 
 async def _owner(bucket: Bucket, ledger: str, account: str) -> str:
     try:
         _, record = await fetch(bucket, account_key(account), confirmed=True)
+    except Unauthorized as error:
+        raise Unauthorized(
+            f"{ledger} does not exist, or this identity may not read it. Check --ledger, and use the identity of an "
+            "agent or an operator"
+        ) from error
     except StorageFailed as error:
         raise StorageFailed(f"{ledger} is missing or cannot be read ({error}). Check --ledger and the realm") from error
     if isinstance(record, Account):
