@@ -66,6 +66,8 @@ class Beacon(Agent):
     * With `start=A,B` and `end=C,D`, it matches each allele with `A <= start < B` and `C <= end < D`.
     * `referenceBases`, `alternateBases`, `variantType`, `variantMinLength` and `variantMaxLength` are optional, and
       narrow the query. `GenomeOwner` defines the extent and the length of an allele.
+    * Bases are compared with the trimmed allele, so give both parameters to find an untrimmed spelling. The placeholder
+      `referenceBases=N` matches every allele, and so does `alternateBases=N` together with a `variantType`.
     * The types are `SNP` or `SNV`, `MNP` or `MNV`, `INS`, `DEL`, `INDEL`, `DUP`, `INV`, `BND`, and `CNV`, which
       includes `DEL` and `DUP`. `EFO:0030067` and `SO:0001743` mean `DEL`. `EFO:0030070` and `SO:0001742` mean `DUP`.
 

@@ -194,6 +194,11 @@ class CsvFile:
             return found
         headings = [folded(cell) for cell in self.table.header]
         for column in dict.fromkeys(self._wanted or ()):
+            if column == "1" and column in headings and not headings[0]:
+                found.append(
+                    "the column with the heading '1' is read, and not the first column, which has no name. If you "
+                    "meant the first column, give it a heading"
+                )
             if headings.count(folded(column)) > 1 == self.table.header.count(column):
                 found.append(
                     f"several headings differ from {column!r} only in letter case or spaces, and column "

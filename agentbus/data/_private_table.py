@@ -94,6 +94,8 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
     with opened(path, wanted or None, terms.csv_format) as file:
         table = _table_with_ids(file, terms.person, 'write person = "1" in the terms', _WITHOUT_IDS)
         summary = file.summary
+        if terms.row_is_person and terms.decimal == "," and len(table.header) == 1:
+            table.separator = ";"  # A single heading does not show the separator.
         people = _RowsAsPeople(table) if terms.row_is_person else _People(terms, table)
         readers = [(name, table.place(each.name), _reader(each, terms)) for name, each in columns.items()]
         names = {table.place(name): name for name in wanted}
@@ -189,7 +191,7 @@ def _table_with_ids(file: CsvFile, column: str, use_first: str, *remedies: str) 
             raise
         if not missing.header[0]:
             remedy = "give it a heading" if "1" in missing.header else use_first  # A name goes before a position.
-            remedies = (f"The first column has no name. If it has the ids, {remedy}", *remedies)
+            remedies = (f"The first column has no name. If it has ids and not just row numbers, {remedy}", *remedies)
         raise BadInput(". ".join([str(error), *remedies])) from None
 
 

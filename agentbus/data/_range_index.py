@@ -45,9 +45,7 @@ class RangeIndex:
 
     def has(self, chromosome: str, query: AskRange) -> bool:
         """Return whether one allele meets all conditions of a valid query. `chromosome` is a `chromosome_key`."""
-        bases = Allele(chromosome, 0, query.reference.upper(), query.alternate.upper())
-        if bases.reference and bases.alternate and not bases.has_wildcard:
-            bases = bases.trimmed()
+        bases = _wanted_bases(query)
         ends = range(query.end_from, query.end_below)
         lengths = range(query.min_length, (query.max_length or UNBOUNDED) + 1)
         for (variant_type, reach), alleles in self._groups.get(chromosome, {}).items():
@@ -61,6 +59,20 @@ class RangeIndex:
         return False
 
 
+def _wanted_bases(query: AskRange) -> Allele:
+    """Return the query's bases, without the single N that clients send if they do not know the bases."""
+    reference, alternate = query.reference.upper(), query.alternate.upper()
+    bases = Allele(
+        query.chromosome,
+        0,
+        "" if reference == "N" else reference,
+        "" if alternate == "N" and query.variant_type else alternate,
+    )
+    return bases.trimmed() if bases.reference and bases.alternate and not bases.has_wildcard else bases
+
+
 def _has_bases(allele: Allele, wanted: Allele) -> bool:
+    if allele.is_symbolic:  # Its REF is only the base before it, which many files write as N.
+        return len(wanted.reference) <= 1 and not wanted.alternate
     pairs = (wanted.reference, allele.reference), (wanted.alternate, allele.alternate)
-    return all(not allele.is_symbolic and bases_match(pattern, bases) for pattern, bases in pairs if pattern)
+    return all(bases_match(pattern, bases) for pattern, bases in pairs if pattern)

@@ -141,8 +141,8 @@ class Terms:
         person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A warning
             names the lines of ids that differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
             if `decimal` is ``"."``, and `1,000` only if it is ``","``. Give a column without a name by its position,
-            such as ``"1"`` for the first column that R and pandas write. Either `person` or `row_is_person` is
-            required.
+            such as ``"1"`` for the first column that R and pandas write. That column often has only row numbers,
+            which do not protect a person with several rows. Either `person` or `row_is_person` is required.
         row_is_person: Declares that each row is a different person, for a table without ids. The owner cannot check
             this, and a person with two rows is protected only by twice the epsilon. Empty rows are skipped.
         epsilon: The total privacy budget. Everyone who asks questions shares this budget, and it is never renewed.

@@ -26,7 +26,7 @@ MAX_SUBSTITUTION = 50
 """The longest multi-base substitution that is split into single bases. A longer one is a structural variant."""
 _SYMBOLIC = re.compile(r"[*.].*|.*[.]|.*[][<>].*")
 """Matches the alleles that the specification allows besides bases, such as ``<DEL>`` and breakends."""
-_NO_VARIANT = frozenset(("*", ".", "<*>", "<NON_REF>", "<X>", "<CN1>"))
+_NO_VARIANT = frozenset(("*", ".", "<*>", "<*:DEL>", "<NON_REF>", "<X>", "<CN1>"))
 _COPY_NUMBER = re.compile(r"CN(\d+)")
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 _AT_ONE_BASE = ("INS", "BND")

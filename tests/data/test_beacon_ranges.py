@@ -51,6 +51,8 @@ async def test_range_needs_one_allele_with_enough_carriers_that_meets_all_filter
             (0, 99, {}, False),
             (100, 299, {}, False),  # Three rare alleles do not add up.
             (302, 303, {}, True),
+            (302, 303, {"referenceBases": "N"}, True),
+            (0, 999, {"alternateBases": "N", "variantType": "INS"}, True),
             (303, 399, {}, False),
             (0, 10**12, {"referenceName": "chr3"}, False),
             (0, 999, {"variantType": "ins", "variantMinLength": 2, "variantMaxLength": 2}, True),
@@ -75,7 +77,7 @@ async def test_range_finds_structural_variants_also_from_the_cache(tmp_path):
         "2 2000 C <CN0>,<CN2> SVLEN=100,300;END=2300 1/2 2 0",
         "2 3000 C <INS> SVLEN=500;END=3001 1 1 0",
         "2 4000 C C]3:77] . 1 1 0",
-        "2 5000 C *,<NON_REF> END=5900 1/2 1/2 0",
+        "2 5000 C *,<NON_REF>,<*:DEL> END=5900 1/2/3 1/2/3 0",
         "2 6000 C <INV> END=. 1 1 0",
     )
     (warning,) = read_vcf(tmp_path / "cohort.vcf", 2).warnings
@@ -96,6 +98,8 @@ async def test_range_finds_structural_variants_also_from_the_cache(tmp_path):
         ]:
             assert await query(session, start, end, variantType=kind) is exists, (start, end, kind)
         assert await query(session, 0, 9000, alternateBases="NNNNN") is False
+        for bases in ({"referenceBases": "N"}, {"referenceBases": "C"}, {"alternateBases": "N"}):
+            assert await query(session, 1100, 1200, variantType="DEL", **bases) is True
 
 
 async def test_range_examples_of_the_specification_are_answered(tmp_path):

@@ -68,6 +68,15 @@ def test_other_columns_without_a_name_get_their_own_remedy(tmp_path):
     assert read_list(tmp_path / "t.csv", "1", CsvFormat())[0] == ["7", "7"]
 
 
+def test_heading_that_hides_the_position_of_an_unnamed_column_causes_a_warning(tmp_path):
+    (warning,) = read(tmp_path, ",age,0,1\n0,3,7,8\n0,4,7,9\n", person="1").summary.warnings
+    assert "not the first column" in warning
+
+
+def test_table_with_one_column_may_have_decimal_commas(tmp_path):
+    assert read(tmp_path, "age\n30,0\n41\n", decimal=",", **WITHOUT_IDS).cells == {"age": [30, 41]}
+
+
 async def test_table_without_ids_counts_equal_rows_as_different_people(tmp_path):
     async with owner(tmp_path, table="age\n30\n30\n", columns=AGE, **WITHOUT_IDS), asker(tmp_path) as node:
         assert (await ask(node, Sum("age"), epsilon=EXACT, to="north")).value == 60
