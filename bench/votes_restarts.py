@@ -19,6 +19,7 @@ from dataclasses import replace
 from hashlib import sha256
 from itertools import count
 from pathlib import Path
+from typing import Any, cast
 
 from agentbus import Context, Node, rpc
 from agentbus.ledger import Folder, InBucket, Kind, Log, Record, Witness
@@ -67,8 +68,11 @@ class Bookkeeper(Voter):
             self.books, self.enacted, self.enacted_root = list(saved.books), saved.enacted, saved.enacted_root
 
     @votes(Choice)
+    async def agree(self, proposal: Choice, ctx: Context) -> bool:
+        return True
+
     @votes(Charter)
-    async def agree(self, proposal: object, ctx: Context) -> bool:
+    async def amend(self, proposal: Charter, ctx: Context) -> bool:
         return True
 
     @enacts(Choice)
@@ -172,7 +176,8 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
     layout = Layout(realm="bench", buckets=dict.fromkeys(("checkpoints", "log"), ("{agent}.>",)))
     ports, numbers = [free_port() for _ in range(6)], count()
     realm = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=3, machines=True)
-    async with Fleet(folder, realm=realm) as fleet, AsyncExitStack() as processes:
+    fleet = cast("Any", Fleet(folder, realm=realm))
+    async with fleet, AsyncExitStack() as processes:
         await fleet.start()
         await fleet.admitted("first")
         identity = Identity(fleet.by_hand("hall", "agent", "clerk", "voter", *SIGNERS))
