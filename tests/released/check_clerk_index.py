@@ -18,7 +18,7 @@ from tests.cli.commands import environment, finish, line, python, start
 from tests.nats_server import free_port
 from tests.security.machines.fleet import Fleet, eventually
 from tests.votes import city
-from tests.votes.city import CHARTER, LOG, NAMES, SIGNERS, WITHOUT_WEST, Member, Undo, Use, ballot, witnesses
+from tests.votes.city import CHARTER, LOG, NAMES, SIGNERS, WITHOUT_WEST, Member, Use, ballot, witnesses
 from tests.votes.test_voting import NORTH, forge
 
 RELEASE = Path(os.environ["AGENTBUS_RELEASED"], "abe12dce")
@@ -69,7 +69,7 @@ async def test_clerks_and_voters_of_both_releases_share_an_indexed_log(tmp_path)
         identity = Identity(fleet.by_hand("hall", "agent", "clerk", "north", "east", *SIGNERS))
         async with Node(identity=identity, agents=agents) as hall, old("south") as voter:
             assert str(RELEASE) in await line(voter.stdout)
-            later = [(ballot(Undo(version=n), charter=WITHOUT_WEST), ["east"]) for n in range(255)]
+            later = [b"a skipped record"] * 255  # They fill a segment more quickly than decisions.
             await forge(hall, [(ballot(WITHOUT_WEST), NAMES), *later], store())
             assert "has not enacted" in hall.not_ready
             async with old("clerk"):
