@@ -65,6 +65,12 @@ def secure_server(folder: Path) -> Generator[str]:
             server.terminate()
 
 
+@pytest.fixture(autouse=True)
+def no_programs_left() -> Generator[None]:
+    yield
+    subprocess.run(["wineserver", "--kill"], env=os.environ | {"WINEPREFIX": str(WINE / "drive")}, check=False)
+
+
 @pytest.mark.timeout(900)
 def test_the_first_hour_works_on_windows(tmp_path: Path) -> None:
     venv = tmp_path / "my envirönment"

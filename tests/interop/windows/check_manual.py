@@ -81,7 +81,7 @@ def test_readme_demo(shell: Shell) -> None:
 def test_tutorial_program(shell: Shell, step: int) -> None:
     [(code, output)] = re.findall(rf"\n## {step}\. .*?```python\n(.*?)```.*?```text\n(.*?)```", TUTORIAL, re.DOTALL)
     shell.save("step.py", code)
-    assert output in shell.run("python", "step.py")
+    assert shell.pipe("python", "step.py").decode().splitlines() == output.splitlines()
 
 
 def test_tutorial_step_6(shell: Shell) -> None:
