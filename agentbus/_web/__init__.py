@@ -13,7 +13,7 @@ from importlib.util import find_spec
 from ..errors import ConfigurationError
 
 if find_spec("starlette") is None or find_spec("uvicorn") is None:
-    raise ConfigurationError("serving HTTP needs Starlette and uvicorn. Run: pip install 'agentbus-network[web]'")
+    raise ConfigurationError('serving HTTP needs Starlette and uvicorn. Run: pip install "agentbus-network[web]"')
 
 from ._request_checks import (
     BODY_LIMIT,

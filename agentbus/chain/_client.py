@@ -141,7 +141,7 @@ class Chain:
             from ._account_key import AccountKey
             from ._json_rpc import JsonRpc
         except ModuleNotFoundError as error:
-            text = f"{error.name} is not installed. Run pip install 'agentbus-network[chain]'"
+            text = f'{error.name} is not installed. Run pip install "agentbus-network[chain]"'
             raise ConfigurationError(text) from None
         self.timeout_s = check_seconds("timeout_s", timeout_s)
         self.confirmations = check_amount("confirmations", confirmations, 1)

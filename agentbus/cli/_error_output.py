@@ -33,7 +33,7 @@ def not_installed(error: ModuleNotFoundError) -> ConfigurationError | None:
     package = (error.name or "").partition(".")[0]
     if package not in EXTRAS:
         return None
-    install = f"pip install 'agentbus-network[{EXTRAS[package]}]'"
+    install = f'pip install "agentbus-network[{EXTRAS[package]}]"'
     return ConfigurationError(f"{package} is not installed. Run {install}")
 
 

@@ -13,7 +13,7 @@
 * `user_of` returns the person for whom a gateway has sent the current request.
 * `AnswerInvalid` is raised by `ask` when the model does not produce the requested type.
 
-This package needs the ``models`` extra: ``pip install 'agentbus-network[models]'``.
+This package needs the ``models`` extra: ``pip install "agentbus-network[models]"``.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ..errors import ConfigurationError
 try:
     import pydantic as _  # noqa: F401
 except ModuleNotFoundError:
-    raise ConfigurationError("conversations need pydantic: pip install 'agentbus-network[models]'") from None
+    raise ConfigurationError('conversations need pydantic: pip install "agentbus-network[models]"') from None
 
 from ._chat_types import Call, Said, Usage
 from ._handled_request import user_of

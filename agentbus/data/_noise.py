@@ -27,7 +27,7 @@ def opendp() -> Any:
         for module in ("domains", "metrics", "measurements", "transformations", "mod"):
             import_module(f"opendp.{module}")
     except ModuleNotFoundError:
-        raise ConfigurationError("opendp is not installed. Run pip install 'agentbus-network[data]'") from None
+        raise ConfigurationError('opendp is not installed. Run pip install "agentbus-network[data]"') from None
     library = import_module("opendp")
     library.mod.enable_features("contrib")
     return library

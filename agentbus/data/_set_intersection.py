@@ -40,7 +40,7 @@ def sodium() -> Any:
     try:
         return import_module("nacl.bindings")
     except ModuleNotFoundError:
-        raise ConfigurationError("PyNaCl is not installed. Run pip install 'agentbus-network[security]'") from None
+        raise ConfigurationError('PyNaCl is not installed. Run pip install "agentbus-network[security]"') from None
 
 
 def point_of(entry: str) -> bytes:

@@ -6,7 +6,7 @@
 * `team`: a planner and three workers do a task with a language model.
 """
 
-NUMPY = "the demos compute with numpy: pip install 'agentbus-network[demo]'"
+NUMPY = 'the demos compute with numpy: pip install "agentbus-network[demo]"'
 """The error message that is shown when numpy is missing."""
 
 

@@ -3,7 +3,7 @@
 * `Gateway` is an agent that serves other agents to the clients of these protocols.
 * `McpTools` and `A2aAgent` are agents that stand for an external MCP server and an external A2A agent.
 
-This package needs the ``gateways`` extra: ``pip install 'agentbus-network[gateways]'``.
+This package needs the ``gateways`` extra: ``pip install "agentbus-network[gateways]"``.
 
 In a checkout of the repository, ``make gateways`` tests the gateway with nginx, an OIDC provider, schemathesis, and the
 ten scenarios of MCP's conformance suite for servers whose tools return text.
@@ -20,7 +20,7 @@ from importlib.util import find_spec
 from ..errors import ConfigurationError
 
 if not all(map(find_spec, ("a2a", "mcp", "nkeys", "openai", "starlette", "uvicorn"))):
-    raise ConfigurationError("gateways need the SDKs of MCP and A2A. Run: pip install 'agentbus-network[gateways]'")
+    raise ConfigurationError('gateways need the SDKs of MCP and A2A. Run: pip install "agentbus-network[gateways]"')
 
 # The A2A SDK reads this when it is imported. Its own tracing is deprecated, and warns if OpenTelemetry is installed.
 os.environ.setdefault("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")

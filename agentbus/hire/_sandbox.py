@@ -86,7 +86,7 @@ def require_wasmtime() -> None:
     try:
         import wasmtime  # noqa: F401 # pyright: ignore[reportUnusedImport]
     except ModuleNotFoundError:
-        raise ConfigurationError("wasmtime is not installed. Run pip install 'agentbus-network[wasm]'") from None
+        raise ConfigurationError('wasmtime is not installed. Run pip install "agentbus-network[wasm]"') from None
 
 
 def run_wasm(

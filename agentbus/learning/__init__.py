@@ -9,7 +9,7 @@
 * Compression of updates: `top_k`, `eight_bit`
 * Secure aggregation and differential privacy: `masks`, `homomorphic`, `noise`, `noisy_gradients`, `epsilon`
 
-Needs the extra ``learning``: ``pip install 'agentbus-network[learning]'``.
+Needs the extra ``learning``: ``pip install "agentbus-network[learning]"``.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ..errors import ConfigurationError
 try:
     import numpy as _  # noqa: F401
 except ModuleNotFoundError:
-    raise ConfigurationError("learning needs numpy: pip install 'agentbus-network[learning]'") from None
+    raise ConfigurationError('learning needs numpy: pip install "agentbus-network[learning]"') from None
 
 from ._aggregation_rules import clipped, mean, median, multi_krum, trimmed_mean
 from ._federation_coordinator import Federation

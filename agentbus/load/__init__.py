@@ -16,7 +16,7 @@ Latency is measured from the time at which a message was due, and not from the t
 therefore counts for every message that it delayed, which avoids coordinated omission (G. Tene, "How NOT to measure
 latency", 2013).
 
-This package needs an extra: ``pip install 'agentbus-network[load]'``.
+This package needs an extra: ``pip install "agentbus-network[load]"``.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ..errors import ConfigurationError
 try:
     import hdrh as _  # noqa: F401  # pyright: ignore[reportMissingTypeStubs]
 except ModuleNotFoundError:
-    raise ConfigurationError("load tests need hdrhistogram: pip install 'agentbus-network[load]'") from None
+    raise ConfigurationError('load tests need hdrhistogram: pip install "agentbus-network[load]"') from None
 
 
 __all__: list[str] = []

@@ -10,7 +10,7 @@ from .._support._validation import shown
 from ..errors import ConfigurationError
 
 if any(find_spec(package) is None for package in ("prometheus_client", "starlette", "uvicorn")):
-    raise ConfigurationError("Monitor needs more packages. Run: pip install 'agentbus-network[monitoring]'")
+    raise ConfigurationError('Monitor needs more packages. Run: pip install "agentbus-network[monitoring]"')
 
 from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, REGISTRY, generate_latest
 from starlette.applications import Starlette

@@ -39,7 +39,7 @@ try:
     from ._tracer_setup import SpanStarter, default_provider
 except ImportError as error:
     raise ConfigurationError(
-        "traces need the OpenTelemetry SDK. Run: pip install 'agentbus-network[monitoring]'"
+        'traces need the OpenTelemetry SDK. Run: pip install "agentbus-network[monitoring]"'
     ) from error
 
 

@@ -206,10 +206,11 @@ def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
     try:
         import uvloop
     except ImportError:
-        asyncio.run(work)
+        run_loop = asyncio.run  # Running it in this block would add the ImportError to every traceback.
     else:
         _open_standard_files()
-        uvloop.run(work)
+        run_loop = uvloop.run
+    run_loop(work)
 
 
 def _open_standard_files() -> None:

@@ -12,7 +12,7 @@ A *realm* is one trust domain, and each enrolment is valid in one realm.
 * `Enrolment` states which names a key may use, and until when. See `signed_enrolment` and `verified_enrolment`.
 * `Guard` signs a node's frames, and rejects forged, expired and replayed frames. `GuardCounters` counts them.
 
-This package needs the extra ``security``: ``pip install 'agentbus-network[security]'``.
+This package needs the extra ``security``: ``pip install "agentbus-network[security]"``.
 """
 
 from __future__ import annotations

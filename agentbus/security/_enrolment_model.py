@@ -85,5 +85,5 @@ class MissingPackage(ConfigurationError, ModuleNotFoundError):
     """A package of the extra ``security`` is not installed."""
 
     def __init__(self, error: ModuleNotFoundError) -> None:
-        super().__init__(f"identities need {error.name}: pip install 'agentbus-network[security]'")
+        super().__init__(f'identities need {error.name}: pip install "agentbus-network[security]"')
         self.name = error.name

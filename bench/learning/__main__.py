@@ -13,7 +13,7 @@
 Flower needs its own environment::
 
     python -m venv .venv-flower
-    .venv-flower/bin/pip install 'flwr[simulation]' numpy
+    .venv-flower/bin/pip install "flwr[simulation]" numpy
     python -m bench.learning --flower .venv-flower/bin/python
 """
 

@@ -7,5 +7,5 @@ comparison with several random splits of the cases, and evaluates all models on 
     python -m examples.hospitals
     python -m examples.hospitals --draws 10 --epsilon 1
 
-Differential privacy needs ``pip install 'agentbus-network[privacy]'``.
+Differential privacy needs ``pip install "agentbus-network[privacy]"``.
 """

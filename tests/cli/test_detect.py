@@ -150,7 +150,7 @@ async def test_without_river_the_extra_is_named(readings: Path) -> None:
         _, err = await process.communicate()
     assert process.returncode == 1
     assert err.decode().startswith("error: ExtraMissing: ")
-    assert "pip install 'agentbus-network[detection]'" in err.decode()
+    assert 'pip install "agentbus-network[detection]"' in err.decode()
 
 
 def test_the_help_names_every_detector() -> None:

@@ -36,4 +36,4 @@ async def test_a_missing_package_is_told_with_the_extra_that_brings_it(
 ) -> None:
     ended = await finish(await start("-c", WITHOUT.format(package), *words, cwd=tmp_path))
     assert (ended.status, ended.out, ended.err.count("\n")) == (1, "", 1), ended.err
-    assert f"pip install 'agentbus-network[{extra}]'" in ended.err
+    assert f'pip install "agentbus-network[{extra}]"' in ended.err

@@ -101,7 +101,7 @@ def test_protoc_is_looked_for_beside_python_then_on_the_path(tmp_path: Path, mon
     assert protoc.find_protoc() == [str(path / "protoc")]
     (path / "protoc").unlink()
     with pytest.raises(
-        AgentNotFound, match=r"there is no protoc. Install it with pip install 'agentbus-network\[proto\]'"
+        AgentNotFound, match=r'there is no protoc. Install it with pip install "agentbus-network\[proto\]"'
     ):
         protoc.find_protoc()
     (tmp_path / "grpc_tools").mkdir()
@@ -126,7 +126,7 @@ def test_a_protoc_that_is_too_new_leaves_the_folder_as_it_was(
     text = 'for word; do case "$word" in --python_out=*) out="${word#*=}";; esac; done\n'
     tool(tmp_path / "protoc", text + 'echo "# Protobuf Python Version: 99.0.0" > "$out/new_pb2.py"')
     monkeypatch.setattr(protoc, "find_protoc", lambda: [str(tmp_path / "protoc")])
-    with pytest.raises(ConfigurationError, match=r"pip install 'protobuf==99\.\*,>=99\.0\.0', or use another protoc"):
+    with pytest.raises(ConfigurationError, match=r'pip install "protobuf==99\.\*,>=99\.0\.0", or use another protoc'):
         protoc.compile_python(protos, tmp_path / "out")
     assert not (tmp_path / "out").exists()
 

@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from agentbus._concurrency import _parent_death
 from agentbus._support._file_operations import open_locked, replace_file
 from agentbus.content.store._segments import sync_folder
 from agentbus.ledger import Ed25519, Folder, Kind, Ledger, Record
+from agentbus.runtime._run_entry_point import on_best_loop
 from agentbus.storage._backup._file import atomic_file
 from agentbus.testing import VirtualTimeLoop
 from agentbus.transports.embedded._config import ServerOptions, render
@@ -152,3 +154,13 @@ def test_virtual_timers_are_exact_with_the_coarse_clock_of_windows(monkeypatch: 
     loop.run_forever()
     loop.close()
     assert times == [0.001, 0.002]
+
+
+def test_a_missing_uvloop_stays_out_of_tracebacks(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def work() -> None:
+        raise LookupError
+
+    monkeypatch.setitem(sys.modules, "uvloop", None)
+    with ThreadPoolExecutor() as thread:
+        error = thread.submit(on_best_loop, work()).exception()
+    assert (type(error), error.__context__) == (LookupError, None)

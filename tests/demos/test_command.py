@@ -49,9 +49,9 @@ def test_a_demo_runs_in_any_folder(words: tuple[str, ...], tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("module", "words", "says"),
     [
-        ("numpy", (), "the demos compute with numpy: pip install 'agentbus-network[demo]'"),
-        ("numpy", ("heal",), "the demos compute with numpy: pip install 'agentbus-network[demo]'"),
-        ("nkeys", ("--secure",), "--secure needs keys and certificates: pip install 'agentbus-network[demo,security]'"),
+        ("numpy", (), 'the demos compute with numpy: pip install "agentbus-network[demo]"'),
+        ("numpy", ("heal",), 'the demos compute with numpy: pip install "agentbus-network[demo]"'),
+        ("nkeys", ("--secure",), '--secure needs keys and certificates: pip install "agentbus-network[demo,security]"'),
         ("nkeys", ("--limit", "0"), "--limit 0: use 1 or more"),
     ],
 )

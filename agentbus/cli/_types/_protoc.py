@@ -34,7 +34,7 @@ def find_protoc() -> Sequence[str]:
         return [found]
     if find_spec("grpc_tools"):
         return [sys.executable, "-m", "grpc_tools.protoc"]
-    raise AgentNotFound("there is no protoc. Install it with pip install 'agentbus-network[proto]'")
+    raise AgentNotFound('there is no protoc. Install it with pip install "agentbus-network[proto]"')
 
 
 def proto_files(folder: Path) -> list[str]:
@@ -91,7 +91,7 @@ def check_version(generated: str, name: str) -> None:
     except runtime_version.VersionError as error:
         raise ConfigurationError(
             f"this protoc makes code for protobuf {major}.{minor}.{patch}, which the installed {runtime_text} does not "
-            f"run: pip install 'protobuf=={major}.*,>={major}.{minor}.{patch}', or use another protoc"
+            f'run: pip install "protobuf=={major}.*,>={major}.{minor}.{patch}", or use another protoc'
         ) from error
 
 

@@ -7,10 +7,10 @@ slows down and disconnects agents.
 
 `agentbus demo team` shows language-model agents that solve a task together.
 
-All demos need the extra `demo`: pip install 'agentbus-network[demo]'.
+All demos need the extra `demo`: pip install "agentbus-network[demo]".
 
 `agentbus demo team` and the --secure option also need the extra `security`. To install both extras, run
-pip install 'agentbus-network[demo,security]'.
+pip install "agentbus-network[demo,security]".
 """
 
 from __future__ import annotations
@@ -49,4 +49,4 @@ def accept(arguments: Namespace, check: Callable[[Namespace], None]) -> None:
     if find_spec("numpy") is None:
         raise UsageError(NUMPY)
     if arguments.secure and find_spec("nkeys") is None:
-        raise UsageError("--secure needs keys and certificates: pip install 'agentbus-network[demo,security]'")
+        raise UsageError('--secure needs keys and certificates: pip install "agentbus-network[demo,security]"')

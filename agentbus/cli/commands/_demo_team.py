@@ -6,7 +6,7 @@ agent's tool, one asks for your approval, and two are killed and replaced. The d
 By default, the language model is simulated with scripted answers. To use a real model, set OPENAI_BASE_URL to the URL
 of a model server.
 
-The demo needs two extras: pip install 'agentbus-network[demo,security]'.
+The demo needs two extras: pip install "agentbus-network[demo,security]".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 `_request_parsing` parses a request, `_path_resolution` finds its blocks, and `_response` builds the response. `_server`
 runs the HTTP server.
 
-It needs the extra ``web``: ``pip install 'agentbus-network[web]'``.
+It needs the extra ``web``: ``pip install "agentbus-network[web]"``.
 """
 
 from __future__ import annotations

@@ -423,7 +423,7 @@ def _module(extra: str) -> ModuleType:
         return import_module(f"._{extra.replace('-', '_')}", __package__)
     except ImportError as error:
         raise ConfigurationError(
-            f"the {extra} extra is missing or outdated ({error}). Run: pip install -U 'agentbus-network[{extra}]'"
+            f'the {extra} extra is missing or outdated ({error}). Run: pip install -U "agentbus-network[{extra}]"'
         ) from error
 
 

@@ -215,7 +215,7 @@ def _make_client(url: str, key: str, query: str) -> AsyncOpenAI:
     try:
         from openai import AsyncOpenAI
     except ModuleNotFoundError:
-        raise ConfigurationError("models need OpenAI's client: pip install 'agentbus-network[models]'") from None
+        raise ConfigurationError('models need OpenAI\'s client: pip install "agentbus-network[models]"') from None
     parameters = dict(parse_qsl(query, keep_blank_values=True))
     client = AsyncOpenAI(base_url=url, api_key=key or "none", max_retries=RETRIES, default_query=parameters)
     _ = client.chat.completions  # imports the rest

@@ -29,6 +29,7 @@ from agentbus.healing import Action, Healer, HealingConfig, Known, Policy, Proba
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
 from agentbus.peers import StandingView
+from agentbus.runtime._run_entry_point import on_best_loop
 from agentbus.sharding import ShardConfig, ShardJob, ShardWorker
 from agentbus.sharding import local as shards
 from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
@@ -298,12 +299,7 @@ def main() -> None:
     configure("info", json=True)
     parent = ParentPipe(arguments.name)
     structlog.configure(processors=[parent.read_log, *structlog.get_config()["processors"]])
-    try:
-        import uvloop
-    except ImportError:
-        asyncio.run(host(arguments, parent))
-    else:
-        uvloop.run(host(arguments, parent))
+    on_best_loop(host(arguments, parent))
 
 
 if __name__ == "__main__":

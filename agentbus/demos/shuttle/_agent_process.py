@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import os
 
 from agentbus import Agent, Node, StreamLimits
 from agentbus.observability._log_setup import configure
+from agentbus.runtime._run_entry_point import on_best_loop
 
 from ._alarm_agent import AlarmDesk
 from ._detector_agent import Detector
@@ -51,13 +51,7 @@ def main() -> None:
     arguments = parser.parse_args()
     configure("info", json=True)
     agent = ROLES[arguments.role](**arguments.options)
-    work = host(node_of(arguments, {arguments.name: agent}))
-    try:
-        import uvloop
-    except ImportError:
-        asyncio.run(work)
-    else:
-        uvloop.run(work)
+    on_best_loop(host(node_of(arguments, {arguments.name: agent})))
 
 
 if __name__ == "__main__":

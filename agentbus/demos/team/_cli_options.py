@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from .._option_parsing import parsed
 
 MODEL = "gpt-4.1-mini"
-NEEDS = "the team needs models and keys: pip install 'agentbus-network[demo,security]'"
+NEEDS = 'the team needs models and keys: pip install "agentbus-network[demo,security]"'
 
 
 def add_options(parser: ArgumentParser) -> None:

@@ -120,6 +120,6 @@ def _river() -> Any:
         from river import anomaly
     except ImportError:
         raise ExtraMissing(
-            "this detector needs river, which is not installed: pip install 'agentbus-network[detection]'"
+            'this detector needs river, which is not installed: pip install "agentbus-network[detection]"'
         ) from None
     return anomaly

@@ -4,7 +4,7 @@ Epsilon and delta bound what an observer can learn. Except with probability delt
 times as likely with a participant as without it. An epsilon below 1 is strong, and one above 10 guarantees little. A
 participant is a whole learner for `noise`, and a single example for `noisy_gradients`.
 
-Needs the extra ``privacy``: ``pip install 'agentbus-network[privacy]'``.
+Needs the extra ``privacy``: ``pip install "agentbus-network[privacy]"``.
 
 The coordinator records each new model in the account before it sends that model to the learners.
 """
@@ -63,7 +63,7 @@ def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) ->
         from dp_accounting.rdp import RdpAccountant
     except ImportError:
         raise ConfigurationError(
-            "epsilon needs the package dp-accounting: pip install 'agentbus-network[privacy]'"
+            'epsilon needs the package dp-accounting: pip install "agentbus-network[privacy]"'
         ) from None
     accountant = RdpAccountant(ORDERS)
     for sigma, sample, rounds in groups:

@@ -142,7 +142,7 @@ class Dashboard:
 
     async def _metrics(self, _: Request) -> Response:
         if find_spec("prometheus_client") is None:
-            raise HTTPException(503, "/metrics needs more packages. Run: pip install 'agentbus-network[monitoring]'")
+            raise HTTPException(503, '/metrics needs more packages. Run: pip install "agentbus-network[monitoring]"')
         from ._realm_metrics import MEDIA_TYPE, realm_metrics
 
         await self.facts.watch(scrape=True)

@@ -269,5 +269,5 @@ def test_without_uvicorn_the_error_says_what_to_install(monkeypatch: pytest.Monk
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     monkeypatch.delitem(sys.modules, "agentbus._web")
     monkeypatch.delitem(sys.modules, "agentbus.content.gateway._server")
-    with pytest.raises(ConfigurationError, match=r"pip install 'agentbus-network\[web\]'"):
+    with pytest.raises(ConfigurationError, match=r'pip install "agentbus-network\[web\]"'):
         import_module("agentbus.content.gateway._server")

@@ -55,7 +55,7 @@ def test_interrupted_it_ends_all_learners(tmp_path: Path) -> None:
 
 def test_without_numpy_it_says_what_to_install(tmp_path: Path) -> None:
     done = command(WITHOUT.format("numpy"), "demo", "learn", home=tmp_path)
-    says = "error: the demos compute with numpy: pip install 'agentbus-network[demo]'\n"
+    says = 'error: the demos compute with numpy: pip install "agentbus-network[demo]"\n'
     assert (done.returncode, done.stdout, done.stderr) == (2, "", says)
 
 

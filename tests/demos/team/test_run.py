@@ -78,7 +78,7 @@ def test_interrupted_it_ends_all_workers(tmp_path: Path) -> None:
 @pytest.mark.parametrize("module", ["openai", "nkeys"])
 def test_what_it_lacks_is_told_in_one_line(module: str, tmp_path: Path) -> None:
     done = command(WITHOUT.format(module), "demo", "team", home=tmp_path)
-    says = "error: the team needs models and keys: pip install 'agentbus-network[demo,security]'\n"
+    says = 'error: the team needs models and keys: pip install "agentbus-network[demo,security]"\n'
     assert (done.returncode, done.stdout, done.stderr) == (2, "", says)
 
 

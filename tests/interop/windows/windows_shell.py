@@ -139,4 +139,6 @@ def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shell]:
         program.process.kill()
         program.process.wait()
         sys.stdout.write(f"$ {program.process.args!a}\n{program.output[-3000:]}\n")
-    assert not any(program.find("AttributeError|ImportError|NotImplementedError") for program in shell.programs)
+    assert not any(
+        program.find("AttributeError|ImportError|ModuleNotFoundError|NotImplementedError") for program in shell.programs
+    )

@@ -117,7 +117,7 @@ def test_epsilon_refuses_wrong_arguments(wrong: dict[str, float]):
 
 def test_epsilon_says_which_extra_is_missing(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setitem(sys.modules, "dp_accounting", None)
-    with pytest.raises(ConfigurationError, match=r"pip install 'agentbus-network\[privacy\]'"):
+    with pytest.raises(ConfigurationError, match=r'pip install "agentbus-network\[privacy\]"'):
         epsilon(sample=0.1, sigma=1.0, rounds=1, delta=1e-5)
 
 

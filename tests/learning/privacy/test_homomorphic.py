@@ -164,5 +164,5 @@ def test_homomorphic_checks_the_number_of_learners():
 def test_homomorphic_says_which_extras_are_missing(missing: str, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setitem(sys.modules, missing, None)
     for needs in (homomorphic, lambda: client("homomorphic", "c1")):
-        with pytest.raises(ConfigurationError, match=rf"need {missing}: pip install '.*\[homomorphic,security\]'"):
+        with pytest.raises(ConfigurationError, match=rf'need {missing}: pip install ".*\[homomorphic,security\]"'):
             needs()

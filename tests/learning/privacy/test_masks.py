@@ -236,5 +236,5 @@ def test_client_of_an_unknown_kind_is_refused():
 def test_masks_say_which_extra_is_missing(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setitem(sys.modules, "cryptography", None)
     for make in (lambda: masks(7), lambda: client("masks", "c1")):
-        with pytest.raises(ConfigurationError, match=r"pip install 'agentbus-network\[learning,security\]'"):
+        with pytest.raises(ConfigurationError, match=r'pip install "agentbus-network\[learning,security\]"'):
             make()

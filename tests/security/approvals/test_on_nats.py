@@ -305,4 +305,4 @@ def test_a_missing_extra_is_told(capsys: pytest.CaptureFixture[str], monkeypatch
 
     monkeypatch.setattr(sys, "meta_path", [SimpleNamespace(find_spec=find), *sys.meta_path])
     assert main(["approve", "ls"]) == 1
-    assert "pip install 'agentbus-network[security]'" in capsys.readouterr().err
+    assert 'pip install "agentbus-network[security]"' in capsys.readouterr().err

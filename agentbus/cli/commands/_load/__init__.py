@@ -7,7 +7,7 @@ If the agent replies to TYPE, the test sends requests, and starts with one trial
 agent only subscribes to TYPE, the test sends events.
 
 Test only your own systems, because the command sends as much load as you ask for. It needs an extra: pip install
-'agentbus-network[load]'.
+"agentbus-network[load]".
 
 Latency is measured from the time at which a message was due, so a stall counts for every message that it delayed. This
 avoids coordinated omission. The latency ends when the reply or the first chunk has arrived, when the broker has

@@ -2,7 +2,7 @@
 
 With DIR, the command compiles the .proto files in that folder to Python modules and type stubs. It adds an __init__.py
 to package folders that lack one. Nothing is written unless every file compiles and works with the installed protobuf
-version. Compiling needs protoc, which comes with pip install 'agentbus-network[proto]'.
+version. Compiling needs protoc, which comes with pip install "agentbus-network[proto]".
 
 With --export or --from, the command writes .proto files for clients in other languages.
 

@@ -89,7 +89,7 @@ def _check_installed() -> None:
         import_module("nacl")
     except ImportError as error:
         raise ConfigurationError(
-            f"homomorphic sums need {error.name}: pip install 'agentbus-network[homomorphic,security]'"
+            f'homomorphic sums need {error.name}: pip install "agentbus-network[homomorphic,security]"'
         ) from None
 
 

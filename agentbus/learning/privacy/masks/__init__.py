@@ -107,7 +107,7 @@ def _check_installed() -> None:
     try:
         import_module("cryptography")
     except ImportError:
-        raise ConfigurationError("masks need cryptography: pip install 'agentbus-network[learning,security]'") from None
+        raise ConfigurationError('masks need cryptography: pip install "agentbus-network[learning,security]"') from None
 
 
 __all__: list[str] = []
