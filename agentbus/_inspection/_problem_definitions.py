@@ -511,7 +511,6 @@ DEFINITIONS = {
         remedy="Check the listed nodes. If the fleet is affected, look for a shared cause, such as a release.",
         alert="AgentbusMetricIncident",
         source="Agents",
-        unit="node",
     ),
     "given_up": ProblemDefinition(
         label="Given up",

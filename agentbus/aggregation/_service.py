@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from math import isfinite
 from typing import ClassVar
 
 from .._lowlevel import is_from_node, is_from_own_node
@@ -69,12 +68,12 @@ class Aggregator(Agent):
 
         Raises:
             ConfigurationError: The node's contributions would exceed `max_keys`.
-            ValueError: The name contains ``|``, or the number or its square is not finite.
+            ValueError: The name contains ``|``, or the number is not finite or is far above 1e150.
         """
         if "|" in name or not name:
             raise ValueError(f"aggregation: the name {name!r} is not valid. Use a non-empty string without '|'")
         part = Contribute(name, value if isinstance(value, Summary) else Summary([value]))
-        if not isfinite(part.summary.squares):
+        if not part.summary.squares < 1e304:
             raise ValueError(f"aggregation: a value of {name!r} is too large. Use magnitudes below 1e150")
         if self._machine is None:
             self._early[name] = part

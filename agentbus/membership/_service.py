@@ -230,6 +230,11 @@ class Membership(Agent):
                 site=change.site,
             )
             await ctx.publish(event, topic=ctx.node)
+        if change.kind is ChangeKind.SUPERSEDED:
+            ctx.log.warning(
+                "a newer node has taken this node's name, so the other nodes ignore this node",
+                remedy="stop one of the two nodes, and restart this node if it should remain",
+            )
         fault = self._fault_of(change)
         if fault is not None:
             await ctx.publish(fault, topic=ctx.node)

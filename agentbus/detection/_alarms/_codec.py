@@ -6,7 +6,7 @@ from dataclasses import asdict
 from math import isfinite
 
 from ...wire.v1.alarms_pb2 import AlarmGossip, Incident, MetricAlarm, NodeAlarms
-from ._model import KINDS, MAX_METRICS, SCOPES, STATES, IncidentRecord, NodeEntry, Packet, StreamState
+from ._model import KINDS, LEARNING, MAX_METRICS, SCOPES, STATES, IncidentRecord, NodeEntry, Packet, StreamState
 
 __all__ = ["AlarmGossip", "Incident", "decode", "decode_incident", "encode", "encode_incident"]
 
@@ -66,13 +66,15 @@ def decode(message: AlarmGossip) -> Packet | None:
 
 
 def _encode_entry(node: str, entry: NodeEntry) -> NodeAlarms:
-    metrics = [MetricAlarm(metric=name, kind=kind, hold_s=hold_s) for name, (kind, hold_s) in entry.metrics.items()]
+    metrics = [MetricAlarm(metric=name, kind=each.kind, hold_s=each.hold_s) for name, each in entry.metrics.items()]
     return NodeAlarms(node=node, life=entry.version[0], revision=entry.version[1], metrics=metrics)
 
 
 def _decode_entry(message: NodeAlarms) -> NodeEntry:
     metrics = {
-        each.metric: StreamState(each.kind if each.kind in KINDS else "", each.hold_s if isfinite(each.hold_s) else 0.0)
+        each.metric: StreamState(
+            each.kind if each.kind in (*KINDS, LEARNING) else "", each.hold_s if isfinite(each.hold_s) else 0.0
+        )
         for each in message.metrics[:MAX_METRICS]
     }
     return NodeEntry((message.life, message.revision), metrics)

@@ -25,15 +25,16 @@ from ._model import (
 def scope_of(kind: str, streams: Mapping[str, StreamState]) -> str:
     """Return the scope of the alarms of one kind.
 
-    The fleet is a majority of the nodes that could raise such an alarm. Two of three nodes are not enough, because one
-    noisy node would then turn the problem of one other node into a problem of the fleet.
+    The fleet is a majority of the live nodes that could raise such an alarm. Two of three nodes are not enough,
+    because one noisy node would then turn the problem of one other node into a problem of the fleet.
     """
-    kinds = [each.kind for each in streams.values()]
+    if sum(each.kind == kind for each in streams.values()) < 2:
+        return NODE
+    kinds = [each.kind for each in streams.values() if not each.node_failed]
     alarms = kinds.count(kind)
     able = len(kinds) if kind == SILENT else sum(each in ("", ANOMALY, kind) for each in kinds)
-    if alarms < 2:
-        return NODE
-    return FLEET if 2 * alarms > able and (alarms > 2 or (2 * alarms > len(kinds) and alarms == able)) else SEVERAL
+    is_whole_pair = alarms == able == 2 and len(streams) <= 3
+    return FLEET if is_whole_pair or alarms > max(2, able / 2) else SEVERAL
 
 
 class IncidentRules:

@@ -3,7 +3,8 @@
 The general detectors mark the start of something new. That does not suit a fleet: on the first day, the daily cycle is
 new on all nodes at once, and the second outage is not new anywhere. This detector fits one line to the latest records
 and another to the records before them, and measures the jump between the lines. A cycle or a trend bends the lines,
-but causes no jump. The medians must differ too, so that a spike does not count.
+but causes no jump. The medians must differ too, so that a spike does not count. `_usual_range` finds the large
+changes that have no clear jump.
 """
 
 from __future__ import annotations
@@ -15,12 +16,17 @@ from math import inf, sqrt
 from statistics import fmean, median
 from typing import NamedTuple
 
+from ._usual_range import Excursion, UsualRange
+
 BEFORE, AFTER = 16, 8
 """The number of records on each side of a possible jump."""
 WARM_UP = 48
 """The number of records before the first alarm, which is also the number from which the noise is estimated."""
 START, RETURN = 4.5, 2.8
 """The jumps, in standard errors, that start and end a shift."""
+FAST_S, FAST_START = 20.0, 5.3
+"""With a shorter interval, a stream has more chances of a false alarm, and needs this larger jump."""
+DAY_S = 86_400.0
 HISTORY = 300
 """The approximate number of records from which the usual interval and the usual jump are learned."""
 NORMAL_RECORDS, NORMAL_S = 120, 6 * 3600.0
@@ -73,6 +79,12 @@ class LevelShift:
         self._resolution = inf
         self._shift: OpenShift | None = None
         self._faded: OpenShift | None = None  # A daily cycle may have hidden it, so its real end may still come.
+        self._range = UsualRange()
+        self._excursion: Excursion | None = None
+
+    @property
+    def is_learning(self) -> bool:
+        return self._count < WARM_UP
 
     def is_shifted(self, timestamp_s: float, value: float) -> bool:
         """Learn from a record, and return whether the stream is away from its normal level."""
@@ -83,17 +95,39 @@ class LevelShift:
         before, after = median(values[-2 * AFTER : -AFTER]), median(values[-AFTER:])
         (jump, strength), shift = self._jump(values), self._shift
         if shift is None:
-            if strength >= START and (after - before) / jump > 0.4 and self._count >= max(WARM_UP, self._quiet_until):
+            clear = strength >= (FAST_START if self._interval_s < FAST_S else START) and (after - before) / jump > 0.4
+            ready = self._excursion is None and self._count >= max(WARM_UP, self._quiet_until)
+            if clear and ready and not self._range.is_recovery(before, after):
                 self._start(OpenShift(before, jump, self._count, timestamp_s))
         elif shift.has_returned(before, after, jump if strength >= RETURN else 0.0):
             self._shift, self._quiet_until = None, self._count + AFTER
         elif self._has_faded(shift, after):
             self._shift, self._faded = None, shift
+            self._range.accept(after)
         elif strength >= START:
             # The first alarm may come before the jump has reached the middle of the window.
             size = jump if self._count - shift.record < AFTER else after - shift.level
             shift.size = max(shift.size, size, key=abs)
-        return self._shift is not None
+        if self._count % AFTER == 0:
+            self._check_range(before, after)
+        return self._shift is not None or self._excursion is not None
+
+    def _check_range(self, before: float, after: float) -> None:
+        away = self._excursion
+        if away is None:
+            # For a slow stream, the first morning looks like a ramp.
+            if self._interval_s < FAST_S or self._count * self._interval_s > DAY_S:
+                noise = max(median(self._steps), self._resolution if self._resolution < inf else 1e-9 * abs(after))
+                self._excursion = self._range.excursion((before, after), noise, self._count, self._timestamp_s)
+            if self._excursion is None and self._shift is None and self._count >= self._quiet_until:
+                self._range.learn(after)
+        elif away.low <= after <= away.high:
+            self._excursion, self._quiet_until = None, self._count + AFTER
+            if self._shift is not None and self._shift.is_near_old_level(after):
+                self._shift = None
+        elif self._count - away.record >= NORMAL_RECORDS and abs(self._timestamp_s - away.timestamp_s) >= NORMAL_S:
+            self._excursion = None
+            self._range.accept(after)
 
     def _start(self, shift: OpenShift) -> None:
         faded, self._faded = self._faded, None

@@ -16,7 +16,7 @@ from dataclasses import replace
 from hashlib import blake2b
 
 from ... import _upward as upward
-from ._model import ENDED, SILENT, IncidentRecord, NodeEntry, Packet, StreamState, Subject, Version
+from ._model import ENDED, KINDS, SILENT, IncidentRecord, NodeEntry, Packet, StreamState, Subject, Version
 
 CUT_OFF_S = 300.0
 """How long a failed node counts towards the size of the fleet. After that, the survivors report without a majority."""
@@ -45,6 +45,7 @@ class AlarmTable:
         self._members = _hash(self._live)
         self._digest = b""  # Empty after a change.
         self._absent_since: dict[str, float] = {}
+        self._reported_absent: set[str] = set()
         self._confirmed: dict[str, int] = {}
         self._round = 0
 
@@ -54,7 +55,7 @@ class AlarmTable:
 
     def has_quorum(self, now: float) -> bool:
         """Return whether half of the fleet has just confirmed this node's member list."""
-        absent = self._absent_since.items()
+        absent = (each for each in self._absent_since.items() if each[0] not in self._reported_absent)
         failed = sum(now - since < CUT_OFF_S for node, since in absent if self._entries[node].metrics)
         return 2 * (1 + sum(map(self._has_confirmed, self._live))) >= len(self._live) + failed
 
@@ -64,7 +65,7 @@ class AlarmTable:
     def streams(self, metric: str) -> dict[str, StreamState]:
         """Return the state of a metric on each node that watches it."""
         return {
-            node: entry.metrics[metric] if node in self._live else StreamState(SILENT)
+            node: entry.metrics[metric] if node in self._live else StreamState(SILENT, node_failed=True)
             for node, entry in self._entries.items()
             if metric in entry.metrics
         }
@@ -75,7 +76,7 @@ class AlarmTable:
             (metric, state.kind if node in self._live else SILENT)
             for node, entry in self._entries.items()
             for metric, state in entry.metrics.items()
-            if state.kind or node not in self._live
+            if state.kind in KINDS or node not in self._live
         }
 
     def set_own(self, metrics: Mapping[str, StreamState]) -> None:
@@ -88,6 +89,9 @@ class AlarmTable:
             self._live, self._members = live, _hash(live)
             self._confirmed.clear()
         self._absent_since = {node: self._absent_since.get(node, now) for node in self._entries if node not in live}
+        # A majority has confirmed these failures, so they do not suggest that this node is cut off.
+        silent = (each.nodes for each in self.incidents.values() if each.kind == SILENT and each.state != ENDED)
+        self._reported_absent = self._absent_since.keys() & self._reported_absent.union(*silent)
         for node, since in list(self._absent_since.items()):
             if now - since >= FORGET_S and self._entries[node].metrics:
                 self._revise(node, {})  # The empty entry keeps gossip from bringing the old entry back.

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 KINDS = ANOMALY, STUCK, SILENT = "anomaly", "stuck", "silent"
+LEARNING = "learning"
+"""The state of a stream that is too young for an anomaly. It is not an alarm."""
 SCOPES = NODE, SEVERAL, FLEET = "node", "several", "fleet"
 STATES = STARTED, GROWN, ENDED = "started", "grown", "ended"
 MAX_METRICS = 1000
@@ -23,6 +25,7 @@ class StreamState(NamedTuple):
 
     kind: str
     hold_s: float = 0.0
+    node_failed: bool = False
 
 
 class NodeEntry(NamedTuple):

@@ -20,7 +20,7 @@ from ..detectors import Detector, make
 from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
 from ._incident_rules import IncidentRules
 from ._machine import AlarmTable
-from ._model import ENDED, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
+from ._model import ENDED, KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
 from ._stream import WatchedStream
 
 ROUND_S = 0.5
@@ -97,19 +97,23 @@ class Alarms(Agent):
     ) -> None:
         """Start watching a metric with these settings, and discard what was learned about it.
 
-        A node can watch 1,000 metrics.
+        A node can watch 1,000 metrics. Call this method at the start if a stream might never deliver a reading.
 
         Args:
             metric: The name, in at most 200 bytes of printable characters.
             detector: A detector for this stream alone, or its name. By default, an anomaly is a sudden shift of the
                 level by about five times the noise, for 8 records or more, after the first 48 records. The anomaly
-                ends when the level returns, or when the new level has lasted for both 6 hours and 120 records.
+                ends when the level returns, or when the new level has lasted for both 6 hours and 120 records. A level
+                that is 1.5 widths outside its usual range is an anomaly too, even without a jump. This needs 130
+                records, and also a day of data if the records are 20 s or more apart.
             threshold: The lowest score of `detector` that is an alarm.
             silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
                 intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``
                 disables this alarm.
             stuck_records: The stream is stuck after this many equal readings in a row. By default, a stream that has
-                changed 24 times is stuck after 12 equal readings, plus four times its longest earlier repetition.
+                changed 24 times is stuck after 12 equal readings, plus four times its longest earlier repetition. A
+                stream may rest at a minimum or maximum at which it started, or which it has reached three times. A
+                jump to a constant value counts as an anomaly.
                 ``math.inf`` disables this alarm.
 
         Raises:
@@ -143,7 +147,7 @@ class Alarms(Agent):
     def status(self, metric: str) -> AlarmStatus:
         """Return which nodes watch a metric, and which of them have an alarm. Changes arrive within a few seconds."""
         streams = dict(sorted(self._running.table.streams(metric).items())) if self._running else {}
-        return AlarmStatus(tuple(streams), {node: each.kind for node, each in streams.items() if each.kind})
+        return AlarmStatus(tuple(streams), {node: each.kind for node, each in streams.items() if each.kind in KINDS})
 
     def incidents(self) -> list[Incident]:
         """Return the fleet's open incidents, oldest first."""

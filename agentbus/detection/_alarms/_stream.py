@@ -9,13 +9,15 @@ from statistics import median_high
 from ..detectors._interface import Detector
 from ..detectors._univariate_base import HUGE
 from ._level_shift import LevelShift
-from ._model import ANOMALY, SILENT, STUCK, StreamState
+from ._model import ANOMALY, LEARNING, SILENT, STUCK, StreamState
 
 HOLD_RECORDS = 8
 """An alarm lasts for at least this many records, because the nodes notice one change at different records."""
 STUCK_RECORDS = 12
 MIN_CHANGES = 24
 """A stream can be stuck only after its value has changed this often."""
+RESTS = 3
+"""A minimum or maximum that was reached this often is a natural limit, such as 0 errors, where a stream may rest."""
 SILENT_INTERVALS = 10
 FIRST_SILENCE_S = 900.0
 """The permitted silence while the usual interval is unknown."""
@@ -35,7 +37,9 @@ class WatchedStream:
         self._window_s, self._detector, self._threshold = window_s, detector, threshold
         self._silent_s, self._stuck_records = silent_s, stuck_records
         self._level = LevelShift()
-        self._value = nan
+        self._value: float = nan
+        self._extremes: dict[float, int] = {}  # how often the stream has reached its minimum and its maximum
+        self._anomalous = self._stuck = False
         self._repeats = self._most_repeats = self._changes = 0
         self._alarm, self._alarm_at, self._records_left = "", -inf, 0
         self._arrivals = 0  # since the last call of `poll`
@@ -49,9 +53,14 @@ class WatchedStream:
         value = min(max(value, -HUGE), HUGE)
         self._arrivals += 1
         self._records_left -= 1
-        if self._is_stuck(value):
+        if self._stuck and value != self._value:
+            self._level = LevelShift()  # The jump from the stuck value to the real one is no anomaly.
+        # A rate that has dropped to 0 stays one anomaly.
+        self._stuck = self._is_stuck(value) and (not self._anomalous or self._stuck_records is not None)
+        self._anomalous = not self._stuck and self._is_anomalous(timestamp_s, value)
+        if self._stuck:
             self._alarm, self._alarm_at, self._records_left = STUCK, now, 1
-        elif self._is_anomalous(timestamp_s, value):
+        elif self._anomalous:
             self._alarm, self._alarm_at, self._records_left = ANOMALY, now, HOLD_RECORDS
 
     def poll(self, now: float) -> StreamState:
@@ -67,7 +76,8 @@ class WatchedStream:
             self._records_left = 0
             return StreamState(SILENT, hold_s)
         lasts = self._records_left > 0 or now - self._alarm_at < self._window_s
-        return StreamState(self._alarm, hold_s) if lasts else StreamState("")
+        calm = LEARNING if self._detector is None and self._level.is_learning else ""
+        return StreamState(self._alarm, hold_s) if lasts else StreamState(calm)
 
     def _is_anomalous(self, timestamp_s: float, value: float) -> bool:
         if self._detector is None:
@@ -77,13 +87,15 @@ class WatchedStream:
     def _is_stuck(self, value: float) -> bool:
         # A coarse sensor repeats its values, so the limit grows with the longest run that was no alarm.
         learned = STUCK_RECORDS + 4 * self._most_repeats if self._changes >= MIN_CHANGES else inf
-        limit = self._stuck_records or learned
+        rests = self._extremes.get(self._value, 0) >= RESTS
         if value == self._value:
             self._repeats += 1
-        else:
-            if self._repeats + 1 >= limit:
-                self._level = LevelShift()  # The jump from the stuck value to the real one is no anomaly.
-            elif self._changes > 1:  # Many streams are constant until their work starts.
-                self._most_repeats = max(self._most_repeats, self._repeats)
-            self._value, self._repeats, self._changes = value, 0, self._changes + 1
-        return self._repeats + 1 >= limit
+            return self._repeats + 1 >= (self._stuck_records or (inf if rests else learned))
+        if self._changes == 1 and self._repeats >= STUCK_RECORDS:  # The stream was idle until its work started.
+            self._extremes[self._value] = RESTS
+        elif not rests and self._repeats + 1 < learned:
+            self._most_repeats = max(self._most_repeats, self._repeats)
+        visits = self._extremes | {value: self._extremes.get(value, 0) + 1}
+        self._extremes = {each: visits[each] for each in (min(visits), max(visits))}
+        self._value, self._repeats, self._changes = value, 0, self._changes + 1
+        return False

@@ -123,7 +123,15 @@ async def a_lost_node_is_forgotten_and_returns(sim, fleet):
     assert {each.status("rate").watchers for each in fleet.alarms.values()} == {tuple("abcde")}
 
 
+async def nodes_fail_one_at_a_time(sim, fleet):
+    for name, events in (("a", ["silent started node a"]), ("b", ["silent grown several ab"]), ("c", [])):
+        sim.crash(name)
+        assert await fleet.after(20) == events
+    assert await fleet.after(8, high="e") == ["anomaly started node e"]
+
+
 SCENARIOS = [
+    nodes_fail_one_at_a_time,
     grows_and_ends,
     a_noisy_node_hides_nothing,
     a_minority_dies_with_the_reporter,
@@ -150,6 +158,7 @@ def test_incidents(scenario, monkeypatch):
     ("nodes", "scope"),
     [
         ("!", "node"),
+        ("!!!----", "fleet"),
         ("!??", "node"),
         ("!!", "fleet"),
         ("!!.", "several"),
@@ -159,7 +168,7 @@ def test_incidents(scenario, monkeypatch):
     ],
 )
 def test_scope(nodes, scope):
-    kinds = {"!": "anomaly", "?": "silent", ".": ""}
+    kinds = {"!": "anomaly", "?": "silent", ".": "", "-": "learning"}
     assert scope_of("anomaly", {str(number): StreamState(kinds[each]) for number, each in enumerate(nodes)}) == scope
 
 

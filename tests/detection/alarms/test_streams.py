@@ -17,7 +17,7 @@ def kinds(values, detector=None, silent_s=None, stuck_records=None):
     stream, found = WatchedStream(10.0, detector, 0.5, silent_s, stuck_records), []
     for number, value in enumerate(values):
         stream.observe(300.0 * number, value, 300.0 * number)
-        found.append(stream.poll(300.0 * number).kind)
+        found.append(stream.poll(300.0 * number).kind.replace("learning", ""))
     return found
 
 
@@ -97,3 +97,24 @@ def test_unwatch_makes_room_at_the_limit_of_metrics():
         agent.observe("more", 1)
     agent.unwatch("0")
     agent.observe("more", 1)
+
+
+@pytest.mark.parametrize(
+    "reading",
+    [
+        lambda rng, age: rng.gauss(100 + 10 * min(age, 20), 5),
+        lambda rng, age: nan if 0 < age < 9 else rng.gauss(200 if age else 100, 5),
+        lambda rng, age: rng.expovariate(0.05 if age else 1),
+        lambda rng, age: 0.0 if age else rng.gauss(100, 5),
+        lambda rng, age: rng.gauss(50, 7) if age else 0.0,
+    ],
+    ids=["ramp", "after a gap", "skewed", "outage", "errors"],
+)
+def test_a_fault_is_one_anomaly_and_its_recovery_is_none(reading):
+    rng = Random(3)
+    found = kinds([reading(rng, number - 400 if 400 < number < 500 else 0) for number in range(600)])
+    assert (set(found[435:500]), {*found[:400], *found[525:]}) == ({"anomaly"}, {""})
+
+
+def test_a_stream_may_rest_at_its_limit():
+    assert alarms([min(value, 270.0) for value in cycle()]) == []
