@@ -94,7 +94,8 @@ async def compute(
     After a crash, a cancellation or an error, repeat the call. It pays what the earlier attempts still owe, and runs
     only what is missing. A finished job returns its results again, and needs no provider. The buyer's name, `address`,
     `chunks`, `check`, `fuel`, `memory`, `payments`, `fixed_clock` and `seeded_random` must stay the same. The other
-    arguments may change, and stored results count even if their provider is no longer in `providers`. On a chain, a
+    arguments may change, and stored results count even if their provider is no longer in `providers`. If a provider's
+    count in `record` is now 0, as after cheating in another job, all its stored results are checked. On a chain, a
     provider settles an idle tab after ten minutes. A later attempt cannot pay the debt on that tab, and logs an error.
 
     A chunk goes to another provider if its provider dies. If its run takes three times the job's median and at least a
@@ -103,12 +104,12 @@ async def compute(
     above the average, they get work only while `limit` covers two such runs of each remaining chunk, or if no cheaper
     provider can run a chunk.
 
-    A provider that is restarting, unreachable or `crowded` is retried for a minute, during which interrupted
-    runs do not count as failures, and the job waits if it needs that provider. A provider gets no more work if it fails
-    three chunks in a row that others complete. It joins again if it was only unreachable, or if its listing changes.
-    A provider whose price for all chunks exceeds `limit` gets only the
-    chunks that no cheaper provider can run. An unavailable chain is retried for a minute. If only the last payment
-    fails, an error is logged, and the results are returned.
+    A provider that is restarting, unreachable or `crowded` is retried for a minute, during which interrupted runs do
+    not count as failures, and the job waits if it needs that provider. A provider gets no more work if it fails three
+    chunks in a row that others complete. It joins again if it was only unreachable, or if its listing changes. A
+    provider whose price for all chunks exceeds `limit` gets only the chunks that no cheaper provider can run. An
+    unavailable chain is retried for a minute. If only the last payment fails, an error is logged, and the results are
+    returned.
 
     After the refusal `expired` (see `hire`), the run is repeated on a new tab. After `unpaid`, the chunk is tried up to
     three times. `settled` is logged as an error, and `limit` ends the job. Any other refusal drops the provider. If the

@@ -110,6 +110,9 @@ class JobRunner:
             await self._report(index)
 
     async def run(self, offers: dict[str, Listing]) -> None:
+        if self._tabs.journal is not None:  # Providers that have appeared since the earlier attempts count as late.
+            earlier = {run.provider for run in self._tabs.journal.runs}
+            self._join({name: listing for name, listing in offers.items() if name in earlier})
         self._join(offers)
         try:
             while not self._job.done:

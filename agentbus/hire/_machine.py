@@ -139,6 +139,12 @@ class CheckedJob(Generic[V]):
             self.pending |= dict.fromkeys(range(self._started, index + 1))
             self._started = max(self._started, index + 1)
             self._add_result(index, provider, result, duration_s, check=check)
+        # The record may be older than these results, but 0 means that another job has caught the provider.
+        suspects = {name for name, right in record.items() if not right or right + self._record.get(name, 0) < TRUSTED}
+        for index, chunk in enumerate(self.chunks):
+            if not suspects.isdisjoint(chunk.results):
+                chunk.check = True
+                self._update(index)
         for provider, right in self._record.items():
             if provider not in record or provider in self.cheats:
                 record[provider] = right

@@ -166,3 +166,11 @@ async def test_a_provider_joins_a_running_job(running, url, tmp_path, monkeypatc
         async with Node(url, name="late", agents=[InlineProvider(arrive)], content=tmp_path):
             assert (await job).results == CHUNKS
         assert await EscrowClient(node).balance("late") > 0
+
+
+async def test_a_dearer_provider_does_not_use_up_the_limit_of_a_continued_job(running, options, monkeypatch):
+    monkeypatch.setattr("agentbus.hire._machine.MIN_STRAGGLER_S", 600.0)
+    async with running(InlineProvider(price=20), InlineProvider(), InlineProvider()) as (node, address, run):
+        with pytest.raises(BudgetExceeded):
+            await run(node, address, CHUNKS, **options | {"limit": 80}, providers=["p1", "p2"])
+        assert (await run(node, address, CHUNKS, **options)).paid == 160

@@ -120,3 +120,11 @@ def test_a_late_provider_does_not_use_up_a_limit_that_was_enough(price, limit, h
         for name in busy:
             job.finished(name, "right", 0.0)
     assert (job.done, "late" in record) == (True, helps)
+
+
+@pytest.mark.parametrize(("record", "pending"), [({"a": 0}, [8]), ({"a": 1}, [8]), ({"a": 2}, []), ({}, [])])
+def test_a_stored_result_is_checked_if_its_provider_has_lost_its_record(record, pending):
+    job = new_job(9, {}, record=record)
+    checked = [(index, name, "right", True, 1.0) for index in range(8) for name in "ab"]
+    job.restore([*checked, (8, "a", "unchecked", False, 1.0)], 17)
+    assert list(job.pending) == pending
