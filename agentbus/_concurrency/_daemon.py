@@ -26,6 +26,9 @@ if TYPE_CHECKING or WINDOWS:
     from .._support import _win32
     from . import _windows_processes as windows
 
+EXTRA_START_S = 50.0 if WINDOWS else 0.0
+"""Additional time for the start of a program. On Windows, a virus scanner may first check its file."""
+
 
 def start_daemon(command: Sequence[str], lock: int, **options: Any) -> Popen[bytes]:
     """Start a daemon that inherits a lock of `open_locked`. Its last argument is the number for `inherited_lock`."""

@@ -17,7 +17,7 @@ from agentbus.transports.embedded._guardian_launcher import find_server
 
 def test_state_home(tmp_path: Path) -> None:
     assert state_home({"AGENTBUS_HOME": str(tmp_path), "XDG_STATE_HOME": "/state"}) == tmp_path
-    assert state_home({"XDG_STATE_HOME": "/state"}) == Path("/state/agentbus")
+    assert state_home({"XDG_STATE_HOME": str(tmp_path)}) == tmp_path / "agentbus"
     assert state_home({"XDG_STATE_HOME": "relative"}) == Path.home() / ".local/state/agentbus"
     assert state_home({"AGENTBUS_HOME": ""}) == Path.home() / ".local/state/agentbus"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
+from agentbus._support._file_operations import WINDOWS
 from agentbus._text._terminal_escaping import shell_word
 
 from .. import _output as output
@@ -36,7 +37,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.json:
         output.record({"folder": str(folder.absolute()), "files": list(FILES)})
         return 0
-    output.line(_NEXT.format(folder=shell_word(folder)))
+    output.line((_NEXT_IN_CMD if WINDOWS else _NEXT).format(folder=shell_word(folder)))
     return 0
 
 
@@ -45,3 +46,8 @@ cd {folder}
 agentbus run agent:Thermostat                                       # runs the agent until Ctrl-C
 agentbus call thermostat Reading '{{"room": "hall", "celsius": 18}}'  # from a second shell: asks the agent
 python -m pytest                                                    # runs its tests"""
+_NEXT_IN_CMD = r"""pushd {folder}
+rem Run the agent until Ctrl-C, ask it from a second cmd.exe, and run its tests:
+agentbus run agent:Thermostat
+agentbus call thermostat Reading "{{\"room\": \"hall\", \"celsius\": 18}}"
+python -m pytest"""

@@ -21,6 +21,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from agentbus._concurrency._daemon import EXTRA_START_S
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._config import DEFAULT_NAME, ServerOptions, embedded_folder, render, server_folder
 from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
@@ -219,6 +220,7 @@ class EmbeddedTransport(NatsTransport):
     async def connect(self, *, timeout_s: float = 10.0, watcher: LinkWatcher | None = None) -> None:
         """Start the server if necessary, and connect to it. See `Transport.connect`."""
         loop = asyncio.get_running_loop()
+        timeout_s += EXTRA_START_S
         deadline = loop.time() + timeout_s
         if self._server is None:
             self._server = await acquire_url(self._where, timeout_s=timeout_s)

@@ -63,6 +63,11 @@ def test_json_in_single_quotes_gets_the_form_for_cmd(capsys: pytest.CaptureFixtu
     assert "cmd.exe" in capsys.readouterr().err
 
 
+def test_a_new_project_shows_commands_for_cmd(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["new", str(tmp_path / "my project")]) == 0
+    assert not set(capsys.readouterr().out) & set("'#")
+
+
 def test_suggested_commands_quote_paths_for_cmd() -> None:
     assert shell_command(r"C:\a", r"C:\a b", "a&b") == r'C:\a "C:\a b" "a&b"'
 
