@@ -142,8 +142,10 @@ class EventHandling(NamedTuple):
         handled: the number of events that every group has handled.
         seconds: the time from the first handled event to the last.
         backlog: the most events that were queued, running or waiting for a retry at once.
+        unfinished: the number of events without an outcome when the test stopped waiting.
     """
 
     handled: int
     seconds: float
     backlog: int
+    unfinished: int

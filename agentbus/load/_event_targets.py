@@ -148,11 +148,13 @@ class _Events(Target[Message]):
             if await self._poll(stop):
                 moved_s = time.monotonic()
         left = tracker.open(sent)
+        if not left:  # The estimate is too high for slow handlers that run concurrently.
+            self.behind_s = min(self.behind_s, time.monotonic() - since_s)
         self.unhandled = tracker.unhandled(sent) - (left if stop.is_set() else 0)
         if left and not stop.is_set():
             self.gone = tracker.silent
             self.swamped = not self.gone and time.monotonic() < moved_s + self._timeout_s
-        self.handling = EventHandling(sent - tracker.unhandled(sent), tracker.handling_s, tracker.backlog)
+        self.handling = EventHandling(sent - tracker.unhandled(sent), tracker.handling_s, tracker.backlog, left)
         self._count_by_node()
 
     def _count_by_node(self) -> None:

@@ -98,6 +98,16 @@ def verdict(found: LoadResult, conditions: Sequence[Condition]) -> Iterator[str]
     for each in conditions:
         if each.fails(found):
             yield f"failed: {each.text}: {each.told(found)}"
+            if (
+                each.measure == "rate"
+                and found.succeeded > each.value * found.generator.took_s
+                and found.rate < each.value
+            ):
+                yield (
+                    f"note: sending took {found.generator.took_s:.1f} s, but the completions were spread over "
+                    f"{found.completing_s:.1f} s. The cause is a growing queue or varying latencies. A longer "
+                    "--duration reduces only the effect of varying latencies."
+                )
 
 
 def measured(limit: Condition, found: LoadResult) -> str:

@@ -63,6 +63,11 @@ class LoadResult:
                 why = f"no statistics of {'; '.join(target.gone)}"
             elif target.swamped:
                 why = "the agents were still working when the test stopped waiting"
+            elif target.handling and target.handling.unfinished:
+                why = (
+                    f"{target.handling.unfinished:,} of them were still running, queued or lost when the test stopped "
+                    "waiting. If a handler needs longer, raise --timeout"
+                )
             found[NOT_HANDLED] = target.unhandled, why
         return dict(sorted(found.items(), key=lambda item: -item[1][0]))
 
@@ -73,10 +78,14 @@ class LoadResult:
         The time is the longer of the sending time and the time from the first completion to the last. A constant
         latency therefore does not lower the rate, but a growing queue does.
         """
-        one, handling = self.generator, self.target.handling
-        if handling is not None:
-            return handling.handled / max(1e-9, one.took_s, handling.seconds)
-        return self.succeeded / max(1e-9, one.took_s, one.last_s - one.first_s)
+        completed = self.target.handling.handled if self.target.handling else self.succeeded
+        return completed / max(1e-9, self.generator.took_s, self.completing_s)
+
+    @property
+    def completing_s(self) -> float:
+        """The time from the first completion to the last."""
+        handling = self.target.handling
+        return handling.seconds if handling else self.generator.last_s - self.generator.first_s
 
     @property
     def backlog(self) -> int:

@@ -61,6 +61,7 @@ async def test_a_handler_that_falls_behind_fails(broker: NatsServer, options: di
     failed = [line.split(": ")[1] for line in ended.out.splitlines() if line.startswith("failed: ")]
     assert (ended.status, failed) == (1, ["rate<15", "backlog>2"]), ended.out
     assert "note: p90>1m: this latency ends when the" in ended.out
+    assert "a growing queue or varying latencies" in ended.out
 
 
 @pytest.mark.parametrize("kind", ["requests", "events"])
@@ -70,6 +71,18 @@ async def test_a_constant_latency_does_not_lower_the_rate(broker: NatsServer, ki
         ended = await load(broker, "--json", message='{"celsius": 3}')
     [result] = ended.objects
     assert result["rate"] > result["sent"] / 3
+
+
+async def test_events_that_are_still_running_are_reported_as_such(broker: NatsServer) -> None:
+    async with Node(broker.url, agents={"worker": subscriber(3600, concurrency=100)}, drain_s=0.1):
+        ended = await load(broker, "--timeout=3")
+    assert "of them were still running" in ended.out
+
+
+async def test_concurrent_handlers_are_behind_by_no_more_than_they_took(broker: NatsServer) -> None:
+    async with Node(broker.url, agents={"worker": subscriber(1.0, concurrency=1000)}):
+        [result] = (await load(broker, "--json", "--rate=400")).objects
+    assert result["facts"]["agents behind, s"] < 40  # Extrapolating from no finished event would give 100 s.
 
 
 async def test_a_standby_is_not_expected_to_handle_events(broker: NatsServer) -> None:

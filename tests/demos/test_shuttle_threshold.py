@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 from agentbus.demos.shuttle._half_space_trees import WINDOW
+from agentbus.demos.shuttle._run_result import top_alarms
 from agentbus.demos.shuttle._threshold_calibration import choose_threshold, sample_scores
 
 NOISE = np.random.default_rng(5).normal(size=(1500, 12))
@@ -18,6 +19,14 @@ def test_the_threshold_separates_an_incident_from_healthy_records(healthy):
     alarms = sample_scores(records) >= choose_threshold(records)
     assert alarms[-20:].all()
     assert alarms[:-20].mean() < 0.005
+
+
+def test_top_alarms_name_the_records_of_single_spikes():
+    records = CYCLE.copy()
+    records[[1299, 1399]] += 60
+    scores = np.concatenate([np.zeros(WINDOW), sample_scores(records)])
+    assert set(top_alarms(scores, choose_threshold(records))[:2]) == {1300, 1400}
+    assert top_alarms(np.array([0.5, 0.1, 0.9]), 0.5) == [3, 1]
 
 
 @pytest.mark.parametrize("count", [1, WINDOW, WINDOW + 1])

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from ._half_space_trees import Floats
 
 NOBODY = -1
+LISTED_ALARMS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +39,8 @@ class ShuttleResult:
         auc: area under the ROC curve of all scores against the labels; None without labels of both kinds.
         repeats: how many scores arrived a second time.
         problems: the inconsistencies that were found; empty on success.
+        top_alarms: the numbers of the records with the highest alarms, counted from 1.
+        anomalies, anomalies_found: how many records are labelled as anomalies, and how many of those are alarms.
     """
 
     source: str
@@ -50,6 +53,9 @@ class ShuttleResult:
     elapsed_s: float
     members: Sequence[AgentTotals] = field(default_factory=tuple)
     problems: Sequence[str] = field(default_factory=tuple)
+    top_alarms: Sequence[int] = ()
+    anomalies: int = 0
+    anomalies_found: int = 0
 
     @property
     def ok(self) -> bool:
@@ -59,6 +65,12 @@ class ShuttleResult:
     def as_json(self) -> dict[str, object]:
         """Return the result for ``--json``."""
         return {**asdict(self), "ok": self.ok}
+
+
+def top_alarms(scores: Floats, threshold: float) -> list[int]:
+    """Return the numbers of the records with the highest alarms, counted from 1 and with the highest first."""
+    highest: list[int] = np.argsort(-scores, kind="stable")[:LISTED_ALARMS].tolist()
+    return [index + 1 for index in highest if scores[index] >= threshold]
 
 
 def roc_auc(scores: Floats, labels: NDArray[np.bool_]) -> float | None:

@@ -26,7 +26,7 @@ from ._agent_process import LIMITS
 from ._alarm_agent import LONGEST_PAGE
 from ._dataset_loading import Telemetry
 from ._detector_agent import DESK
-from ._run_result import AgentTotals, ShuttleResult, check, roc_auc
+from ._run_result import AgentTotals, ShuttleResult, check, roc_auc, top_alarms
 from .v1.shuttle_pb2 import Ledger, LedgerRequest, Progress, Tally, TallyRequest
 
 FEEDER = "feeder"
@@ -214,6 +214,7 @@ async def _judge(plan: ShuttlePlan, node: Node, crew: AgentProcesses, progress: 
     if plan.kill and not crew.killed:
         problems = [*problems, "no detector was killed: the run was too short for it"]
     labels = plan.telemetry.labels
+    labelled = [] if labels is None else [score for score, label in zip(scores, labels, strict=False) if label]
     return ShuttleResult(
         source=plan.telemetry.source,
         records=total,
@@ -225,6 +226,9 @@ async def _judge(plan: ShuttlePlan, node: Node, crew: AgentProcesses, progress: 
         elapsed_s=progress.elapsed_s,
         members=await _members(plan, node, crew, counts),
         problems=problems,
+        top_alarms=top_alarms(np.array(scores), plan.threshold),
+        anomalies=len(labelled),
+        anomalies_found=sum(score >= plan.threshold for score in labelled),
     )
 
 

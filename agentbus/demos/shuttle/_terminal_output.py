@@ -100,6 +100,10 @@ def show_verdict(console: Console, verdict: ShuttleResult) -> None:
     auc = "no labels" if verdict.auc is None else f"{verdict.auc:.4f}"
     console.print(f"records      {verdict.records:,}")
     console.print(f"alarms       {verdict.alarms:,}  (records that scored as anomalies)")
+    if verdict.top_alarms:
+        console.print(f"top alarms   records {', '.join(map(str, verdict.top_alarms))}")
+    if verdict.anomalies:
+        console.print(f"found        {verdict.anomalies_found:,} of {verdict.anomalies:,} known anomalies")
     console.print(f"ROC AUC      {auc}  (how well the scores match known anomalies: 1 is perfect, 0.5 is guessing)")
     console.print(f"records/s    {verdict.records_per_s:,.0f}  ({verdict.elapsed_s:.1f} s)")
     console.print(

@@ -16,7 +16,8 @@ reply, unless you pass --pattern parts. --find and --fail-if treat a failed mess
 latencies covers only successful messages, and shows next to the percentiles how many requests timed out.
 
 The reported rate counts replies or handled events. They are divided by the sending time, or by the time from the first
-completion to the last if that is longer.
+completion to the last if that is longer. Varying latencies therefore lower the rate. To keep this effect below 5%, use
+a --duration of 20 times the difference between the longest and the shortest latency.
 
 A fixed --rate is an open-loop load, which models independent users. With --rate max, the load is a closed loop, which
 models --in-flight clients that each wait for a reply. The report shows how many messages each node handled. Message
@@ -34,7 +35,8 @@ also counts the events that a stopped node has handled since its last report.
 
 The backlog is the largest number of events that were queued, running or waiting for a retry. It is sampled about three
 times a second. If several subscribers each receive all events, the slowest determines the rate and the backlog. If no
-agent reports statistics, conditions on the rate, the backlog and the errors of events fail.
+agent reports statistics, conditions on the rate, the backlog and the errors of events fail. In the progress lines, an
+event has succeeded once the broker has it.
 
 The exit status is 1 if a --fail-if condition is true, if no message succeeded, or if a search found no rate or had to
 stop. Ctrl-C cancels the open requests, prints the results so far, and exits with status 130. In a realm with
