@@ -105,6 +105,7 @@ def create(
         roles={role: (signing_key(folder / "enroller", role).public,) for role in ROLES},
         urls=tuple(f"tls://{join_address(host, at)}" for host, at in zip(each, numbers, strict=False)),
         ca=ca,
+        batch_signatures=True,
     )
     limits = limits or ServerLimits()
     for number in range(servers):

@@ -1,0 +1,1 @@
+"""Throughput in the recommended configuration. See `__main__`."""
