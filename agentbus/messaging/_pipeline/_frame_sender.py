@@ -69,6 +69,8 @@ class FrameSender:
         causes: The messages that were sent recently, and their causes.
         gathering: The batches that wait to be sent, by sender and subject.
         storing: The start time of each write that a durable handler may be waiting for, oldest first.
+        crowded: Whether the last loop iteration that sent anything batched requests or replies. The first request or
+            reply of the next iteration then joins a batch too, which saves a frame and its signature.
         reply_end: The suffix of a request's reply subject.
     """
 
@@ -100,7 +102,7 @@ class FrameSender:
         self._on_malformed = on_malformed
         self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
         self._sequence = 1
-        self._turn_open = False
+        self._turn_open = self.crowded = False
         self._events_sent = 0
         self._steady = SteadyTraffic(self.loop, self._events_published, self.release_events)
         if isinstance(transport, FlushNotifying):
@@ -138,7 +140,7 @@ class FrameSender:
         In steady traffic, a batch of events waits for `release_events`.
         """
         steady = self._steady
-        if (lane.events and steady.collecting) or not self.begins_turn():
+        if (lane.events and steady.collecting) or not self.begins_turn() or (self.crowded and lane.calls):
             self._send_earlier(lane)
             self.gathering[lane.source, lane.subject] = lane
         else:
@@ -170,13 +172,14 @@ class FrameSender:
 
     def end_turn(self) -> None:
         """Send all waiting batches."""
-        self._turn_open = False
+        self._turn_open = self.crowded = False
         if self.gathering:
             dirty, self.gathering = self.gathering, {}
             lanes = joined(dirty.values())
             if len(lanes) > 1:
                 self.transport.hold()
             for lane in lanes:
+                self.crowded |= len(lane.calls or lane.answers) > 1
                 self.emit(lane)
 
     def emit(self, lane: MessageBatch, nobody: Callable[[], None] | None = None) -> None:

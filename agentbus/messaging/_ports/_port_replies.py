@@ -51,7 +51,7 @@ class ReplyPort(PortBase):
                 f"({self.bus.transport.max_payload}). Send it in parts."
             )
             self.reply_error(inbox, sequence, too_large, hops)
-        elif not lane.payloads and self.bus.begins_turn():
+        elif not lane.payloads and self.bus.begins_turn() and not self.bus.crowded:
             self.bus.send_one(lane, payload, 0, None, sequence)
         else:
             self._begin_answers(lane, payload, sequence)

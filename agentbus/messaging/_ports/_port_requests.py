@@ -402,7 +402,7 @@ class RequestPort(PortBase):
             if not cause:
                 if lane.payloads and lane.add_request(payload, limit_ms, call):
                     return
-                if route.alone or (not lane.payloads and self.bus.begins_turn()):
+                if route.alone or (not lane.payloads and self.bus.begins_turn() and not self.bus.crowded):
                     self._check(lane, payload)
                     self.bus.send_one(lane, payload, limit_ms, call)
                     return
