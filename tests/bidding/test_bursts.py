@@ -135,3 +135,16 @@ def test_burst_beyond_the_limit_of_waiting_jobs_is_done_once() -> None:
         assert shuttle.rides == WAITING + 101
 
     Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("takes_s", [0.01, 0.1, 1.0])
+def test_lone_bidder_waits_for_one_bid_window_at_most(takes_s: float) -> None:
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("near", agents=[Shuttle()])
+        buyer = await sim.node("buyer")
+        await burst(buyer, [takes_s])
+        began_s = sim.now()
+        await burst(buyer, [takes_s] * 16)
+        assert sim.now() - began_s < 16 * takes_s + 0.6
+
+    Simulation(1).run(scenario)

@@ -34,8 +34,10 @@ from ...bidding._codec import subcontracted
 from ...bidding._contract_net import Terms, invalid
 from ...bidding._decision_history import JobKey, job_id
 from ...bidding._job_records import WINDOW_S, JobRecords
+from ...bidding._weighted_negotiation import key_of
 from ...errors import AgentBusError, DeadlineExceeded, HandlerFailed, Refused, SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
+from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
 from ...messaging._requests._accepted_request_tracking import Accepted, HandlerTask
 from .._behaviors._behavior_worker import answer
@@ -48,6 +50,9 @@ SHORT_S = 0.0015
 
 CHECK_S = 0.015
 """The interval at which the progress on deferred jobs is checked."""
+
+ALONE_S = 10.0
+"""Seconds for which an agent that has found no other bidder makes no offer. Each would last the whole bid window."""
 
 
 class WonJob(NamedTuple):
@@ -86,6 +91,7 @@ class Subcontractor:
     """
 
     __slots__ = (
+        "_alone_until_s",
         "_checking",
         "_decide",
         "_host",
@@ -117,6 +123,7 @@ class Subcontractor:
         self.deferred: deque[WonJob] = deque()
         self._resumed = 0  # the number of deferred jobs that were resumed since the last check
         self._checking = False
+        self._alone_until_s = -inf
 
     @property
     def job_count(self) -> int:
@@ -254,7 +261,7 @@ class Subcontractor:
             if contract.terms.again or now.cost <= won.cost:
                 return None
             left_s = won.until_s - host.port.bus.loop.time()
-            if left_s <= 0:
+            if left_s <= 0 or (host.port.bus.loop.time() < self._alone_until_s and self._is_alone()):
                 return None
             # Step 2: offer it to others, for less than that.
             frame = won.order.frame
@@ -273,12 +280,22 @@ class Subcontractor:
                 cause=(frame.hops + 1, won.order.caused(0)),
             )
             try:
-                return await offer.run(closed=turn.release), now.cost
+                return await offer.run(closed=partial(self._bidding_closed, turn)), now.cost
             except DeadlineExceeded:  # the first buyer has the same deadline, so it is too late to do it here
                 raise
             except AgentBusError as error:
                 self._note(won, "not passed on", value=now.cost, offered_as=job_id(offer.key), reason=error)
                 return None
+
+    def _bidding_closed(self, turn: _ReleasableLock) -> None:
+        if self._is_alone():
+            self._alone_until_s = self.port.bus.loop.time() + ALONE_S
+        turn.release()
+
+    def _is_alone(self) -> bool:
+        host, bus = self._host, self.port.bus
+        bidders = bus.shared(JobRecords).audience(full_name(self._spec.type), host.peers, bus.loop.time())
+        return bidders.expected() <= {key_of(host.name, bus.epoch)}
 
     def _pass_on(self, won: WonJob, deal: Deal[Message], cost: float) -> None:
         host, contract = self._host, won.engagement.contract
