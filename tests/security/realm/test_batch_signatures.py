@@ -41,6 +41,8 @@ async def test_nodes_share_signatures_only_while_the_realm_allows_it(world):
             assert (done.status, "next renewed" in done.err) == (0, True), done.err
             await identity.take(await renewed(till, identity.credentials, time.time(), timeout_s=60), timeout_s=60)
 
+        assert identity.guard.batch_signatures
+        await change("--no-batch-signatures")
         done = await agentbus("doctor", folder, "--timeout", "10")
         assert (done.status, "--batch-signatures" in done.err) == (0, True), done.out
         shop.mended = True
