@@ -243,6 +243,17 @@ async def test_requests_that_are_alone_go_one_a_frame() -> None:
         assert [len(inbound.frame.payloads) for inbound in heard] == [1] * 20
 
 
+async def test_requests_and_replies_after_a_burst_share_one_frame() -> None:
+    broker = MemoryBroker()
+    async with side(broker, "a") as a, side(broker, "b") as b:
+        heard = b.answer(ASK, TargetReply())
+        await b.transport.flush()
+        for count in (20, 20, 1, 20):
+            await asyncio.gather(*(a.ask() for _ in range(count)))
+        assert [len(inbound.frame.payloads) for inbound in heard] == [1, 19, 20, 1, 1, 19]
+        assert b.bus.counters.frames_sent == 6
+
+
 async def test_nobody_there_is_told_to_every_request_of_a_frame() -> None:
     broker = MemoryBroker()
     async with side(broker, "a") as a:
