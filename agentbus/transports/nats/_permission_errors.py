@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections import OrderedDict, deque
 from collections.abc import Callable
+from time import monotonic
 
 from ..._support._subjects import matches
 from ...errors import Unauthorized
@@ -22,6 +23,8 @@ from ._subscriptions import SubscriptionRegistry
 SUBJECTS = 1024
 REPLIES = 64
 REFUSED = 64
+DENIAL_S = 60.0
+"""Seconds after a request in which its denial can arrive. A slower connection has been given up long before."""
 ERROR = "Agentbus-Error"
 
 _VIOLATION = re.compile(r"permissions violation for (publish|subscription) to \"([^\"]*)\"", re.IGNORECASE)
@@ -38,7 +41,7 @@ class PermissionErrorTracker:
         denied: The subjects of the latest messages that the broker has rejected.
     """
 
-    __slots__ = ("_asked", "_failed", "_interests", "_refused", "denied")
+    __slots__ = ("_asked", "_asked_s", "_failed", "_interests", "_refused", "denied")
 
     def __init__(
         self, interests: SubscriptionRegistry, failed: Callable[[ParserSubscription, Exception], None]
@@ -46,16 +49,20 @@ class PermissionErrorTracker:
         self._interests = interests
         self._failed = failed
         self._asked: OrderedDict[str, deque[str]] = OrderedDict()
+        self._asked_s: dict[str, float] = {}
         self._refused: deque[str] = deque(maxlen=REFUSED)
         self.denied: deque[str] = deque(maxlen=SUBJECTS)
 
     def asked(self, subject: str, reply: str) -> None:
         """Record a request to `subject` that expects a reply on `reply`."""
-        replies = self._asked.get(subject)
+        replies, now = self._asked.get(subject), monotonic()
+        self._asked_s[subject] = now
         if replies is None:
             replies = self._asked[subject] = deque(maxlen=REPLIES)
-            if len(self._asked) > SUBJECTS:
-                self._asked.popitem(last=False)
+            # Each key of a bucket has its own subject, so most subjects are never used again.
+            while len(self._asked) > SUBJECTS or self._asked_s[next(iter(self._asked))] < now - DENIAL_S:
+                del self._asked_s[self._asked.popitem(last=False)[0]]
+        self._asked.move_to_end(subject)
         replies.append(reply)
 
     def awaits(self, text: str) -> bool:
@@ -87,6 +94,7 @@ class PermissionErrorTracker:
                 "Nats-Service-Error-Code": str(Unauthorized.code),
             }
         )
+        self._asked_s.pop(subject, None)
         for reply in self._asked.pop(subject, ()):
             self._answer(reply, headers)
 
