@@ -7,7 +7,7 @@ import sys
 import pytest
 
 import agentbus
-from agentbus import Agent, Message, Node, NoResponders, rpc
+from agentbus import Agent, Message, NoBids, Node, NoResponders, rpc
 from agentbus._support._lazy import lazy_exports
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
@@ -82,8 +82,10 @@ async def test_a_request_from_another_loop_explains_the_reach_of_a_memory_url():
         async with Node("memory://loops") as caller:
             await caller.request(Line(), Line, to="shop")
 
-    async with Node("memory://loops", agents=[Shop()]):
+    async with Node("memory://loops", agents=[Shop()]) as node:
         await call()
+        with pytest.raises(NoBids, match="same event loop"):
+            await node.delegate(Line(), Line)
         with pytest.raises(NoResponders, match="same event loop") as raised:
             await asyncio.to_thread(asyncio.run, call())
     assert "agentbus ps" not in str(raised.value)

@@ -416,7 +416,7 @@ class Delegation(RequestCall, Generic[R]):
 
     def nobody(self, note: str = "") -> None:
         """Handle the broker's report that no agent bids for this type."""
-        self.handle(Nobody())
+        self.handle(Nobody(hint=note))
 
     def _subcontracted(self, bidder: str, payload: bytes) -> tuple[str, bytes]:
         """Record the name and payment of a subcontractor, and return the type and bytes of its result.

@@ -73,7 +73,9 @@ class Declined:
 
 @dataclass(frozen=True, slots=True)
 class Nobody:
-    """No agent bids for this type."""
+    """No agent bids for this type. `hint` is appended to the error."""
+
+    hint: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,11 +303,10 @@ class Negotiation:
                 return self._failed(bidder, NoResponders("it was declared dead"), now)
             case Tick():
                 return self._tick(now)
-            case Nobody():
+            case Nobody(hint=hint):
                 if self.phase == "bidding" and not self.answered:
-                    return self._end(
-                        NoBids("no agent bids for this type. Check that an agent with a policy for it is running.")
-                    )
+                    text = "no agent bids for this type. Check that an agent with a policy for it is running."
+                    return self._end(NoBids(text + hint))
                 return []
             case Withdrawn():
                 return self._end(Refused("the buyer has withdrawn the job"))
