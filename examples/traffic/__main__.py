@@ -14,7 +14,7 @@ from examples.experiments import ExampleError, Figures, between, parser, run
 from .control import control
 from .picture import draw
 from .programs import read_programs
-from .town import CROSSINGS, Scenario, simulate
+from .town import CROSSINGS, Gridlock, Outcome, Scenario, simulate
 
 
 def parse(arguments: Sequence[str] | None) -> Namespace:
@@ -47,11 +47,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     def measure(seed: int) -> Figures:
         seconds = 60 * options.minutes
         agents = partial(control, failed_agents=options.fail, failed_sensors=options.fail_sensors)
-        outcomes = {
-            "max-pressure": simulate("static", seed, seconds, agents, scenario),
-            "fixed plan": simulate("static", seed, seconds, scenario=scenario),
-            "actuated": simulate("actuated", seed, seconds, scenario=scenario),
-        }
+        runs = {"max-pressure": ("static", agents), "fixed plan": ("static", None), "actuated": ("actuated", None)}
+        outcomes: dict[str, Outcome] = {}
+        reports: list[str] = []
+        for title, (kind, controller) in runs.items():
+            try:
+                outcomes[title] = simulate(kind, seed, seconds, controller, scenario)
+                reports.append(f"{title}: The mean delay is {outcomes[title].delay_s:.1f} s.")
+            except Gridlock as error:
+                reports.append(f"{title}: {error}")
+        if len(outcomes) < len(runs):
+            raise ExampleError(
+                "\n".join([*reports, "Check the durations of the network's phases, or use less traffic."])
+            )
         if options.svg and seed == options.seed:
             options.svg.write_text(draw(outcomes), "utf-8")
         return {

@@ -24,6 +24,10 @@ CLEARING_S = 1800
 """The town is gridlocked if vehicles are on its roads, and none arrives for this long."""
 
 
+class Gridlock(ExampleError):
+    """Some vehicles of a run never arrived."""
+
+
 @dataclass(frozen=True)
 class Scenario:
     """A SUMO network, and the files with its vehicles."""
@@ -102,7 +106,7 @@ class Town:
         trips = [trip.attrib for trip in ElementTree.parse(self.report).iter("tripinfo")]
         if self._remaining:
             total = len(trips) + self._remaining
-            raise ExampleError(f"Only {len(trips)} of {total} vehicles arrived. The town is gridlocked.")
+            raise Gridlock(f"Only {len(trips)} of {total} vehicles arrived. The town is gridlocked.")
         if not trips:
             raise ExampleError("The routes have no vehicles. Name a file with vehicles, trips or flows.")
         delay_s = fmean(float(trip["timeLoss"]) + float(trip["departDelay"]) for trip in trips)
