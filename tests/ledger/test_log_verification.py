@@ -251,7 +251,7 @@ def test_a_log_that_was_cut_off_is_found_by_a_witness(whole: Path, tmp_path: Pat
     assert report.first_broken == size
     assert any(f"the log has {size}, so the log was cut off" in finding.text for finding in report.findings)
     (short / "witnessed").write_bytes(cosigned(log))
-    assert verify(short, KEYS).ok, "without a witness's newest checkpoint nobody can tell"
+    assert verify(short, KEYS).ok == (size > 0), "without a witness's newest checkpoint nobody can tell"
     assert not verify(short, KEYS, [held]).ok
 
 

@@ -95,7 +95,7 @@ def test_one_host_gets_batches_and_a_new_copy_its_share_within_two_seconds(how: 
         caller.transport.subscribe("*.to.printer.press-Page", lambda *_: frames.update([how]))
         for _ in range(30):
             await burst(caller, how, 64)
-        assert frames[how] <= 2 * 30  # The first message of a burst does not wait for the others.
+        assert 30 <= frames[how] <= 2 * 30  # The first message of a burst may go ahead of the others.
 
         await sim.node("b", agents=[new])
         for _ in range(20):
