@@ -100,6 +100,9 @@ def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
     same decision, and later decisions wait. If a decision cannot be decoded as `kind`, the voter logs an error and
     skips the decision.
 
+    Change the voter's state only after the method's last ``await``. A checkpoint can be saved during any ``await``, and
+    would then contain the change but not the new `Voter.enacted`, so a restarted voter would make the change twice.
+
     A decision with unknown fields or enum values is enacted, with a warning. If the method calls `propose`, pass an
     `id`, because the method can run twice. If other programs make proposals, save each new charter for them in an
     ``@enacts(Charter)`` method.
