@@ -212,7 +212,7 @@ class Aggregation:
 
     @property
     def settled(self) -> bool:
-        """Whether the current epoch has mixed, so that its estimates are used."""
+        """Whether the current epoch has converged, so that its estimates are used."""
         return self._agreed is not None and self._agreed.epoch == self.epoch
 
     @property

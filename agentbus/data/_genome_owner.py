@@ -43,8 +43,8 @@ class GenomeOwner(Agent):
     Normalize the file with `bcftools norm --atomize -f REFERENCE.fa`, and use left-aligned alleles in queries.
 
     In a range query, an allele covers the bases of its trimmed `REF`, which include the base before an insertion or a
-    deletion. Its length is the number of bases that it adds (`INS`) or removes (`DEL`), or else replaces. A symbolic
-    allele has the type in its name, so `<CNV>` is neither `DEL` nor `DUP`. It reaches from `POS` to `END`. `SVLEN`
+    deletion. Its length is the number of bases that it adds (`INS`), removes (`DEL`) or otherwise replaces. A symbolic
+    allele has the type in its name, so `<CNV>` is neither `DEL` nor `DUP`. It extends from `POS` to `END`. `SVLEN`
     gives its length if `END` is missing, or if each allele of the line has its own value. A symbolic insertion or a
     breakend covers only `POS`, and has the length 0 without `SVLEN`. `CIPOS` and `CIEND` are ignored.
 
@@ -64,7 +64,7 @@ class GenomeOwner(Agent):
         assembly: The reference genome of the file's positions, such as ``"GRCh37"``.
         askers: The names of the agents or nodes that may ask.
         least: The minimum number of samples that must carry an allele for the answer to be yes.
-        ranges: Whether to answer range and bracket queries. By halving ranges, an asker can then list every allele that
+        ranges: Whether to answer range and bracket queries. With a binary search, an asker can list every allele that
             has `least` carriers. The carriers of different alleles in a range are never added up.
         cache: The folder for the cache, which names the carriers of rare alleles. The default is ``genomes`` in
             ``$AGENTBUS_HOME``. A file is read again only if the file, `least` or `assembly` has changed. The cache's

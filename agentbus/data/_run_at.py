@@ -47,8 +47,8 @@ async def run_at(
         program: The program's address in the content store, as returned by ``node.content.put``.
         to: The owner's name.
         deadline_s: How many seconds the run and both approvals may take together.
-        fixed_clock: Give the program a clock that stands still. See `agentbus.hire.run_wasm`.
-        seeded_random: Give the program random bytes, as Rust's ``HashMap`` needs. The bytes are the same in every run,
+        fixed_clock: Give the program a frozen clock. See `agentbus.hire.run_wasm`.
+        seeded_random: Give the program random bytes, which Rust's ``HashMap`` needs. They are the same in every run,
             so they reveal nothing about the table. They are useless for keys, and for noise that protects privacy.
 
     Raises:

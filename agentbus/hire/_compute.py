@@ -99,7 +99,8 @@ async def compute(
     provider settles an idle tab after ten minutes. A later attempt cannot pay the debt on that tab, and logs an error.
 
     A chunk goes to another provider if its provider dies. If its run takes three times the job's median and at least a
-    second, it gets one spare copy, but only when no new chunk is waiting. Each copy that ends before the job is paid.
+    second, it gets one spare copy, but only when no new chunk is waiting. A copy is paid for if it finishes before the
+    job ends.
     The job searches for further providers every few seconds, and they join at their listed price. If that price is
     above the average, they get work only while `limit` covers two such runs of each remaining chunk, or if no cheaper
     provider can run a chunk.
@@ -142,7 +143,7 @@ async def compute(
             within a second.
         timeout_s: The time after which one run counts as failed.
         payments: The payment method, as in `hire`. If it locks funds, all tabs together lock at most `limit`.
-        fixed_clock: Give the program a clock that stands still. See `run_wasm`.
+        fixed_clock: Give the program a frozen clock. See `run_wasm`.
         seeded_random: Give the program random bytes that depend only on the chunk, as Rust's ``HashMap`` needs. See
             `run_wasm`. With this option or `fixed_clock`, only the providers that list the option are used.
         id: A name under which the job can be continued, of up to 128 letters, digits, ``-`` and ``_``.

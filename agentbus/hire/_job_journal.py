@@ -102,7 +102,7 @@ class JobJournal:
                 self._size += len(line)
                 if description is None or description.get("format") != self._description["format"]:
                     raise JournalFailed(
-                        f"{self.path} is damaged, or is not a job of this version. Restore the file, or use another id"
+                        f"{self.path} is damaged, or is from another version. Restore the file, or use another id"
                     )
             if self.damaged or any(tab.bill or tab.opening for tab in self.tabs.values()):
                 self._check_same_job(description)

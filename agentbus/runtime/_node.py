@@ -109,9 +109,9 @@ class Node(Speaker):
     These features are not available on Windows, and need WSL: the content store, messages above the broker's size limit
     (1 MiB by default), ``ctx.work(process=True)``, ``--workers`` above 1, ``agentbus server``, load tests at a fixed
     rate, ``Cluster.freeze``, and the demos ``heal``, ``learn`` and ``team``. When ``run(healing=True)`` restarts a
-    program on Windows, the first process stays, with its threads and open files. ``agentbus run --heal`` avoids this.
-    Before Python 3.13, the clock of Windows has steps of 16 ms, which limits the precision of timers and statistics.
-    The embedded server gets 50 s more for its start there, because a virus scanner may delay it.
+    program on Windows, the original process keeps its threads and open files. ``agentbus run --heal`` avoids this.
+    Before Python 3.13, the Windows clock ticks every 16 ms, which limits the precision of timers and statistics.
+    On Windows, the embedded server has an extra 50 s to start, because a virus scanner may delay it.
 
     The embedded server gets a new password at each start, and its
     data stays in `AGENTBUS_HOME` until you delete it. If it hangs, the node reports this but does not restart it. A

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 class CharterDiff:
     """The result of `Charter.diff`. Each pair holds the old value and the new value.
 
-    A difference is false if nothing changes, and ``str(diff)`` describes it in one line. To allow only one change,
-    compare the whole difference, as in ``diff == CharterDiff(added={"anna": key})``.
+    A diff is falsy if nothing changes, and ``str(diff)`` describes it in one line. To allow only one change,
+    compare the whole diff, as in ``diff == CharterDiff(added={"anna": key})``.
 
     Attributes:
         added: The public keys of the new members, by name. A renamed member counts as removed and added.
@@ -20,7 +20,7 @@ class CharterDiff:
         weights: The members whose weight changes. A new member is listed, with an old weight of 0, unless its weight
             is 1.
         needed: The general threshold, or None if it stays the same.
-        needed_for: The changed thresholds of single types. None means that the general threshold applies.
+        needed_for: The changed thresholds of individual types. None means that the general threshold applies.
     """
 
     added: Mapping[str, str] = field(default_factory=dict[str, str])

@@ -77,8 +77,8 @@ async def propose(
     proposal. The call keeps waiting while a clerk restarts or another clerk takes over.
 
     In an `@enacts` method, a later decision may already have replaced `Voter.charter`. A message is then proposed under
-    the newest charter. A proposed `Charter` is returned as not accepted, because it would undo the later change. So is
-    any proposal in such a method whose key does not belong to a member.
+    the newest charter. A proposed `Charter` is returned as not accepted, because it would undo the later change.
+    In such a method, a proposal is also returned as not accepted if its key does not belong to a member.
 
     A refused proposal is not retried. The `reason` of the `Refused` error is one of the following. Only the first two
     are `retryable`, because a new call gets a new deadline.

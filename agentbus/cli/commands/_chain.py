@@ -64,7 +64,7 @@ def execute(arguments: Namespace) -> int:
         raise UsageError(f"there is no contract {arguments.contract!r}. Deploy anchor or tabs")
     for_seller = arguments.what in ("tabs", "collect")
     if arguments.folder is not None and not for_seller:
-        raise UsageError(f"{arguments.what} uses no folder. Leave --folder out")
+        raise UsageError(f"{arguments.what} does not use a folder. Omit --folder")
     chain = Chain(arguments.rpc, key=arguments.key, chain_id=arguments.chain_id, timeout_s=arguments.timeout)
     if for_seller:
         return asyncio.run((_tabs if arguments.what == "tabs" else _collect)(chain, arguments))

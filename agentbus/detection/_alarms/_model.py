@@ -70,7 +70,7 @@ class Packet:
 
 @dataclass(frozen=True, slots=True)
 class AlarmStatus:
-    """The alarms on one metric, as far as this node knows them.
+    """This node's view of the alarms on one metric.
 
     Attributes:
         watchers: The names of the nodes that watch the metric, including nodes that have recently failed.

@@ -49,8 +49,8 @@ class Alarms(Agent):
     the network splits into equal halves, both halves report. The agent trusts the other nodes.
 
     Args:
-        window_s: For how many seconds an alarm counts after the record that raised it, at least 5. An anomaly also
-            counts until the stream has had 8 further records.
+        window_s: How long an alarm stays active after the record that raised it, at least 5 s. An anomaly also
+            stays active until the stream has had 8 further records.
     """
 
     __agentbus_singleton__ = "a node counts once in the scope of an incident"
@@ -97,7 +97,7 @@ class Alarms(Agent):
     ) -> None:
         """Start watching a metric with these settings, and discard what was learned about it.
 
-        A node can watch 1,000 metrics. Call this method at the start if a stream might never deliver a reading.
+        A node can watch 1,000 metrics. Call this method at startup if a stream might never deliver a reading.
 
         Args:
             metric: The name, in at most 200 bytes of printable characters.
@@ -141,7 +141,7 @@ class Alarms(Agent):
         self._streams[metric] = WatchedStream(self._window_s, detector, threshold, silent_s, stuck_records)
 
     def unwatch(self, metric: str) -> None:
-        """Stop watching a metric on this node, so that the end of its stream is no incident."""
+        """Stop watching a metric on this node, so that the end of its stream does not cause an incident."""
         self._streams.pop(metric, None)
 
     def status(self, metric: str) -> AlarmStatus:

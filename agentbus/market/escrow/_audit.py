@@ -184,7 +184,7 @@ async def audit(
         timeout_s: The timeout of the whole audit.
 
     Raises:
-        StorageFailed: The ledger does not exist or has no transactions. Or its stream did not respond, or kept
+        StorageFailed: The ledger does not exist or has no transactions, or its stream did not respond or kept
             receiving messages until the timeout.
         Unauthorized: The realm has identities, and does not declare the ledger or let this node read it.
     """

@@ -49,7 +49,7 @@ class NameLease:
         self._needed = bucket is not None
         if bucket is None:
             ctx.log.warning(
-                "the broker has no storage, so a second owner of this name cannot be kept from starting, and an older "
+                "the broker has no storage, so nothing stops a second owner of this name from starting, and an older "
                 "copy of the folder would renew the budget"
             )
             yield None

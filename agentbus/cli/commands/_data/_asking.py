@@ -224,11 +224,11 @@ def _configure_run(parser: ArgumentParser) -> None:
         metavar="TIME",
         help="how long to wait until the program and its output are approved (default: 1d)",
     )
-    parser.add_argument("--fixed-clock", action="store_true", help="give the program a clock that stands still")
+    parser.add_argument("--fixed-clock", action="store_true", help="give the program a frozen clock")
     parser.add_argument(
         "--seeded-random",
         action="store_true",
-        help="give the program predictable random bytes, as Rust's HashMap needs",
+        help="give the program predictable random bytes, which Rust's HashMap needs",
     )
     _add_asker(parser, None)
 

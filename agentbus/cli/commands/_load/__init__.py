@@ -15,7 +15,7 @@ received a live event, or when it has stored a durable event. For a behavior wit
 reply, unless you pass --pattern parts. --find and --fail-if treat a failed message as infinitely slow. The table of
 latencies covers only successful messages, and shows next to the percentiles how many requests timed out.
 
-The reported rate counts replies or handled events. They are divided by the sending time, or by the time from the first
+The reported rate is the number of replies or handled events, divided by the sending time, or by the time from the first
 completion to the last if that is longer. Varying latencies therefore lower the rate. To keep this effect below 5%, use
 a --duration of 20 times the difference between the longest and the shortest latency.
 
