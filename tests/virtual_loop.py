@@ -28,6 +28,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._jumping = JumpingSelector()
         super().__init__(self._jumping)
+        self._clock_resolution = 1e-9  # On Windows, timers would fire up to 16 ms early.
 
     def time(self) -> float:
         return self._jumping.now

@@ -192,6 +192,14 @@ def replace_file(
         raise
 
 
+def write_at(descriptor: int, data: bytes | memoryview, offset: int) -> int:
+    """Like `os.pwrite`, for a descriptor with a single writer. On Windows, the file position changes."""
+    if not WINDOWS:
+        return os.pwrite(descriptor, data, offset)
+    os.lseek(descriptor, offset, os.SEEK_SET)
+    return os.write(descriptor, data)
+
+
 def sync_file(descriptor: int, *, times: bool = True) -> None:
     """Flush an open file or folder to disk. Without `times`, its timestamps may be left out, which is faster."""
     if not WINDOWS:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
@@ -13,6 +14,10 @@ from ._common_options import look_here_too
 
 def module_of(name: str) -> str:
     """Convert a file path to a module name. Return any other name unchanged."""
+    if name.endswith(".py"):
+        with suppress(ValueError):  # The file is outside the working directory.
+            name = str(Path(name).absolute().relative_to(Path.cwd()))
+        name = name.replace("\\", "/")
     return name.removesuffix(".py").strip("./").replace("/", ".") if name.endswith(".py") or "/" in name else name
 
 

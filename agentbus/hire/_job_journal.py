@@ -22,7 +22,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from .._support._file_operations import open_locked, sync_path, unlock
+from .._support._file_operations import open_locked, sync_path, unlock, write_at
 from ..errors import Busy, ConfigurationError, StorageFailed
 from ._model import Listing, Payee, Payment, TabTerms
 from ._sandbox import Outcome
@@ -179,7 +179,7 @@ class JobJournal:
         try:
             with _file_errors(self.path):
                 while rest:
-                    written = os.pwrite(self._descriptor, rest, self._size)
+                    written = write_at(self._descriptor, rest, self._size)
                     rest, self._size = rest[written:], self._size + written
         except JournalFailed as error:
             self._failure = error

@@ -112,6 +112,9 @@ class Node(Speaker):
     program on Windows, the original process keeps its threads and open files. ``agentbus run --heal`` avoids this.
     Before Python 3.13, the Windows clock ticks every 16 ms, which limits the precision of timers and statistics.
     On Windows, the embedded server has an extra 50 s to start, because a virus scanner may delay it.
+    Its folder can be deleted only after the server has ended, which takes a second or two, so use pytest's ``tmp_path``
+    in tests. A node on Windows also cannot receive a large message from Linux. A large durable event becomes a dead
+    letter there.
 
     The embedded server gets a new password at each start, and its
     data stays in `AGENTBUS_HOME` until you delete it. If it hangs, the node reports this but does not restart it. A

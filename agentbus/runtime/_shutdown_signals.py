@@ -10,6 +10,7 @@ import asyncio
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
@@ -20,7 +21,11 @@ from .._concurrency._platform import STOP_SIGNALS, accept_stop_requests
 SIGNALS = STOP_SIGNALS
 
 _UNUSED = getattr(signal, "SIGURG", signal.SIGTERM)
+BLOCKED_S = 2.0
+"""If the event loop has not reacted to Ctrl-C for this long, another Ctrl-C ends the process at once."""
 
+_unanswered: list[float] = []
+"""The times of the Ctrl-Cs since the event loop last ran."""
 _waiting: dict[object, tuple[asyncio.AbstractEventLoop, Callable[[], None]]] = {}
 _before: dict[int, Any] = {}
 """The program's own handlers, saved while ours are installed."""
@@ -58,8 +63,15 @@ def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
+    if number == signal.SIGINT:
+        _unanswered.append(time.monotonic())
+        if _unanswered[-1] - _unanswered[0] > BLOCKED_S:
+            with suppress(OSError):
+                os.write(2, b"agentbus exits without stopping its agents, because the event loop is blocked.\n")
+            os._exit(128 + number)
     for loop, stop in list(_waiting.values()):
         with suppress(RuntimeError):  # that loop has been closed
+            loop.call_soon_threadsafe(_unanswered.clear)
             loop.call_soon_threadsafe(stop)
     before = _before.get(number)
     if callable(before) and not _raises(before):
@@ -77,6 +89,7 @@ def _restore() -> None:
         if signal.getsignal(number) is _on_signal:  # otherwise the program has installed another handler
             signal.signal(number, signal.SIG_DFL if before is None else before)
     _before.clear()
+    _unanswered.clear()
 
 
 _masks: dict[int, set[Any]] = {}

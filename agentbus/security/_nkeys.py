@@ -191,11 +191,13 @@ def read_private(path: Path) -> str:
         OSError, UnicodeDecodeError: The file cannot be read as text.
     """
     register_if_secret(path)
-    with path.open(encoding="utf-8") as file:
+    with path.open("rb") as file:
         if (mode := permissions(file.fileno())) & 0o027:
             access = "changed" if mode & 0o022 else "read"
             raise ConfigurationError(f"{path} can be {access} by others. Run: {restrict_command(path)}")
-        return file.read().removeprefix("\ufeff")  # Some editors add a byte order mark.
+        content = file.read()
+    is_utf16 = content.startswith(b"\xff\xfe") and content[3:4] == b"\0"  # as written by PowerShell 5
+    return content.decode("utf-16" if is_utf16 else "utf-8-sig").replace("\r\n", "\n").replace("\r", "\n")
 
 
 def public_nkey(key: bytes, kind: Kind = Kind.USER) -> str:

@@ -6,6 +6,7 @@ import errno
 import fcntl
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -17,9 +18,11 @@ import pytest
 from agentbus import Node
 from agentbus._concurrency import _parent_death
 from agentbus._support._file_operations import open_locked, replace_file
+from agentbus.cli._user_module_imports import module_of
 from agentbus.content.store._segments import sync_folder
 from agentbus.ledger import Ed25519, Folder, Kind, Ledger, Record
 from agentbus.runtime._run_entry_point import on_best_loop
+from agentbus.security._nkeys import read_private
 from agentbus.storage._backup._file import atomic_file
 from agentbus.testing import VirtualTimeLoop
 from agentbus.transports.embedded._config import ServerOptions, render
@@ -164,3 +167,41 @@ def test_a_missing_uvloop_stays_out_of_tracebacks(monkeypatch: pytest.MonkeyPatc
     with ThreadPoolExecutor() as thread:
         error = thread.submit(on_best_loop, work()).exception()
     assert (type(error), error.__context__) == (LookupError, None)
+
+
+@pytest.mark.slow
+def test_a_second_ctrl_c_ends_a_process_only_if_its_loop_is_blocked() -> None:
+    program = """
+import asyncio, signal
+from agentbus.runtime import _shutdown_signals
+
+async def main():
+    _shutdown_signals.BLOCKED_S = 0
+    _shutdown_signals.on_signal(lambda: print("stop", flush=True))
+    for _ in range(2):
+        signal.raise_signal(signal.SIGINT)
+        await asyncio.sleep(0)
+    for _ in range(1000):
+        signal.raise_signal(signal.SIGINT)
+
+asyncio.run(main())
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
+    assert (done.returncode, done.stdout) == (130, b"stop\nstop\n")
+
+
+def test_positioned_and_synced_writes_of_unix_stay_in_the_modules_that_may_use_them() -> None:
+    package = Path(_parent_death.__file__).parents[1]
+    calls = re.compile(rb"\bos\.(pread|pwrite|fsync|fdatasync|fchmod|statvfs|killpg|getuid)\(")
+    users = {file.relative_to(package).parts[0] for file in package.rglob("*.py") if calls.search(file.read_bytes())}
+    assert users <= {"_concurrency", "_support", "content"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_secrets_are_read_as_windows_saves_them(tmp_path: Path, encoding: str) -> None:
+    replace_file(tmp_path / "token", "secret\r\n".encode(encoding), sync=False)
+    assert read_private(tmp_path / "token") == "secret\n"
+
+
+def test_module_names_are_suggested_for_completed_paths() -> None:
+    assert {module_of(path) for path in (r".\app\lib.py", "./app/lib.py", f"{Path.cwd()}/app/lib.py")} == {"app.lib"}

@@ -71,7 +71,7 @@ def no_programs_left() -> Generator[None]:
     subprocess.run(["wineserver", "--kill"], env=os.environ | {"WINEPREFIX": str(WINE / "drive")}, check=False)
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_the_first_hour_works_on_windows(tmp_path: Path) -> None:
     venv = tmp_path / "my envirönment"
     python = venv / "Scripts" / "python.exe"

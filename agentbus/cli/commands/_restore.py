@@ -28,7 +28,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from time import time
 
-from agentbus._support._file_operations import lock
+from agentbus._support._file_operations import WINDOWS, lock
 from agentbus.errors import ConfigurationError
 from agentbus.storage._backup._file import BackupReader, open_backup
 from agentbus.storage._backup._restoring import fill, finish, plan
@@ -68,9 +68,10 @@ def execute(arguments: Namespace) -> int:
 @contextmanager
 def _only_restore(path: Path) -> Generator[None]:
     """Lock a realm's folder or a backup file, because a second restore would delete the streams of the first."""
+    locked = path / "realm.json" if WINDOWS and path.is_dir() else path  # Windows cannot lock a folder.
     with ExitStack() as stack:
-        with suppress(OSError):  # Windows cannot lock a folder. A wrong folder is reported later.
-            stack.callback(os.close, descriptor := os.open(path, os.O_RDONLY))
+        with suppress(OSError):  # Not every disk has such locks. A wrong folder is reported later.
+            stack.callback(os.close, descriptor := os.open(locked, os.O_RDONLY))
             if not lock(descriptor):
                 raise ConfigurationError(f"another restore is using {path}. Wait for it to finish, or stop it.")
         yield

@@ -43,6 +43,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import os
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -300,7 +301,7 @@ def make_agents(
 
 def find_agent(target: str) -> type[Agent] | Agent:
     """Import the class or instance that ``MODULE:AGENT`` names. Raises `UsageError` or `AgentNotFound`."""
-    module_name, colon, attribute = target.partition(":")
+    module_name, colon, attribute = os.path.splitdrive(target)[1].partition(":")
     if not colon:
         hint = f"{module_of(module_name)}:AGENT" if module_name else "MODULE:AGENT"
         raise UsageError(f"{target!r} names no agent: write {hint}, as in examples.climate:Thermostat")

@@ -369,6 +369,7 @@ class DurableWorker(BehaviorWorker):
         except ContentPending:
             await self._await_content(job)
         except (ContentFailed, SchemaMismatch, PayloadTooLarge) as error:
+            self.host.log.error("a large event cannot be read", behavior=self.spec.name, error=str(error))
             await self._give_up(job, error, 0)
         except AgentBusError as error:
             self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
