@@ -9,6 +9,7 @@ A capability imports only public names, this package and the shared helpers, whi
 * The verified origin of a message: `is_from_node` and `is_from_own_node`.
 * The lifecycle of agents and nodes: `is_hosted`, `create_once`, `current_instance`, `NodeExtension` and `HealingHooks`.
 * Holding back the work of an agent that is still rebuilding its state: `close_gate`.
+* Letting a stop finish a step of a lifespan: `run_drained`.
 * Type names and serialization: `full_name`, `serialize` and `parse_json`.
 * The placement of streams at a hub or a site: `site_of`, `hub_of` and `hub_transport`.
 * Logging: `logger_of` and `get_logger`.
@@ -38,7 +39,16 @@ from ..runtime._node_state import NodeExtension
 from ..runtime._work._work_executor import Executor
 from ._answers import AnswerControl
 from ._reports import record_activity, report_wait
-from ._speakers import Handling, TaggedSpeaker, close_gate, knows_other_nodes, logger_of, node_local, port_of
+from ._speakers import (
+    Handling,
+    TaggedSpeaker,
+    close_gate,
+    knows_other_nodes,
+    logger_of,
+    node_local,
+    port_of,
+    run_drained,
+)
 
 __all__ = [
     "DEFAULT_REALM",
@@ -77,6 +87,7 @@ __all__ = [
     "port_of",
     "record_activity",
     "report_wait",
+    "run_drained",
     "serialize",
     "set_default_name",
     "site_of",

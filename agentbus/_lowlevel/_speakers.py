@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar, cast
 
@@ -53,6 +54,18 @@ def logger_of(speaker: Speaker) -> upward.FilteringBoundLogger:
 def close_gate(ctx: Context, activity: str, *, exempt: str) -> StartGate:
     """Hold back an agent's messages and timers, except for one behavior. Call it first in a start hook."""
     return cast("AgentHost", ctx._host).close_gate(activity, exempt)
+
+
+async def run_drained(ctx: Context, start: Callable[[], asyncio.Task[None]]) -> None:
+    """Run one step of a lifespan in a task that a stop lets finish like a handler. A stopping agent starts no step."""
+    host = cast("AgentHost", ctx._host)
+    if host.state != "running":
+        await asyncio.Event().wait()  # The lifespan is about to be cancelled.
+    host.drained += (task := start(),)
+    try:
+        await task
+    finally:
+        host.drained = tuple(each for each in host.drained if each is not task)
 
 
 class Handling:

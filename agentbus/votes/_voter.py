@@ -26,7 +26,7 @@ from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import wait_for_event
-from .._lowlevel import close_gate
+from .._lowlevel import close_gate, run_drained
 from .._lowlevel.decorators import check_brackets, check_method
 from .._support._validation import plain, shown
 from ..agents._agent import Agent
@@ -102,6 +102,7 @@ def enacts(kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
 
     Change the voter's state only after the method's last ``await``. A checkpoint can be saved during any ``await``, and
     would then contain the change but not the new `Voter.enacted`, so a restarted voter would make the change twice.
+    A graceful stop gives a running method the node's `drain_s` to finish.
 
     A decision with unknown fields or enum values is enacted, with a warning. If the method calls `propose`, pass an
     `id`, because the method can run twice. If other programs make proposals, save each new charter for them in an
@@ -365,20 +366,26 @@ class _VoterSession:
         LOG_IS_READ.set(self._not_reading.wait)
         while True:
             accepted, proof = await self._decided.get()
-            self._voter.charter = accepted.successor or self._sequence.charters[accepted.ballot.proposal.charter_hash]
-            self._notify()
-            if proof.number > self._voter.enacted:
-                handler = self._enactments.get(accepted.ballot.proposal.type)
-                if handler and self._can_decode(handler[0], accepted, proof.number):
-                    self._awaited = []
-                    AWAITED.set(self._awaited)
-                    await self._until_done(handler[1], partial(accepted.decision, handler[0], proof), enacting=True)
-                self._voter.enacted = proof.number
-            if proof.number == self._voter.enacted and proof.number + 1 >= self._restored_size:
-                self._voter.enacted_root = f"{proof.number + 1}:{self._sequence.roots[proof.number + 1].hex()}"
-            self._last_enacted, self._enact_problem = proof.number, ""
-            self._update_gate()
-            self._notify()
+            await run_drained(self._ctx, partial(self._start_enacting, accepted, proof))
+
+    def _start_enacting(self, accepted: AcceptedProposal, proof: DecisionProof) -> asyncio.Task[None]:
+        return self._tasks.create_task(self._enact_one(accepted, proof), name=f"{self._ctx.me}: enact {proof.number}")
+
+    async def _enact_one(self, accepted: AcceptedProposal, proof: DecisionProof) -> None:
+        self._voter.charter = accepted.successor or self._sequence.charters[accepted.ballot.proposal.charter_hash]
+        self._notify()
+        if proof.number > self._voter.enacted:
+            handler = self._enactments.get(accepted.ballot.proposal.type)
+            if handler and self._can_decode(handler[0], accepted, proof.number):
+                self._awaited = []
+                AWAITED.set(self._awaited)
+                await self._until_done(handler[1], partial(accepted.decision, handler[0], proof), enacting=True)
+            self._voter.enacted = proof.number
+        if proof.number == self._voter.enacted and proof.number + 1 >= self._restored_size:
+            self._voter.enacted_root = f"{proof.number + 1}:{self._sequence.roots[proof.number + 1].hex()}"
+        self._last_enacted, self._enact_problem = proof.number, ""
+        self._update_gate()
+        self._notify()
 
     def _can_decode(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> bool:
         """Return whether a decision can be decoded, and log any problem. Another attempt would fail in the same way."""

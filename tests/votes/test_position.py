@@ -212,6 +212,19 @@ async def test_vote_on_a_charter_waits_until_the_voter_has_the_charter_in_force(
 
 
 @simulated
+async def test_stop_finishes_the_running_enactment_within_its_limit_and_starts_no_other(sim):
+    hall, *_ = await after_removal(sim)
+    await hall.add(clerk())
+    quick, hanging = Guard(), Guard()
+    quick.pause_s, hanging.pause_s = 3, 1000
+    node = await sim.node("north", agents={"quick": quick, "hanging": hanging})
+    await sim.sleep(1)
+    await node.stop()
+    assert (quick.enacted, quick.views, quick.charter) == (0, {(0, True)}, CHARTER)
+    assert (hanging.enacted, hanging.views) == (-1, set())
+
+
+@simulated
 async def test_slow_running_voter_enacts_under_the_charter_of_the_decision(sim):
     hall, _ = await city(sim, NAMES[1:])
     await hall.add(guard := Guard(), name="guard")

@@ -475,7 +475,8 @@ class AgentRunner(AgentHost):
     def tasks(self) -> list[asyncio.Task[None]]:
         """Returns the tasks that are handling a message or a tick."""
         ticks = [ticker.task for ticker in self._tickers if ticker.busy]
-        return [*(task for worker in self.workers.values() for task in worker.tasks), *self._intake.tasks, *ticks]
+        handlers = [task for worker in self.workers.values() for task in worker.tasks]
+        return [*handlers, *self._intake.tasks, *ticks, *(task for task in self.drained if not task.done())]
 
     def runs(self, task: asyncio.Task[object] | None) -> bool:
         """Whether a behavior of this agent, or its restart, runs in that task."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import random
 from abc import ABC, abstractmethod
@@ -75,6 +76,7 @@ class AgentHost(ABC):
         "_observer",
         "_rng",
         "agent",
+        "drained",
         "ended",
         "gate",
         "name",
@@ -95,6 +97,7 @@ class AgentHost(ABC):
         self.running = self.ended = False
         self.workers: dict[str, BehaviorWorker] = {}
         self.unsaved = None
+        self.drained: tuple[asyncio.Task[None], ...] = ()  # further tasks that a stop treats as running handlers
         self.gate: StartGate | None = None
         self._observer: OutcomeObserver | None = None
         self._log: FilteringBoundLogger | None = None
