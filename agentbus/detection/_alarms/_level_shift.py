@@ -121,13 +121,19 @@ class LevelShift:
                 self._excursion = self._range.excursion((before, after), noise, self._count, self._timestamp_s)
             if self._excursion is None and self._shift is None and self._count >= self._quiet_until:
                 self._range.learn(after)
-        elif away.low <= after <= away.high:
+            return
+        away.peak = max(away.peak, after, key=lambda level: abs(level - away.low))
+        lasted_s = abs(self._timestamp_s - away.timestamp_s)
+        if away.low <= after <= away.high:
             self._excursion, self._quiet_until = None, self._count + AFTER
             if self._shift is not None and self._shift.is_near_old_level(after):
                 self._shift = None
-        elif self._count - away.record >= NORMAL_RECORDS and abs(self._timestamp_s - away.timestamp_s) >= NORMAL_S:
+            # A long excursion that ebbs away is part of a cycle, such as the first working day after a weekend.
+            if lasted_s >= NORMAL_S / 6 and abs(before - after) < abs(away.peak - after) / 2:
+                self._range.accept(away.peak)
+        elif self._count - away.record >= NORMAL_RECORDS and lasted_s >= NORMAL_S:
             self._excursion = None
-            self._range.accept(after)
+            self._range.accept(away.peak)
 
     def _start(self, shift: OpenShift) -> None:
         faded, self._faded = self._faded, None

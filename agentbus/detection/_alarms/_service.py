@@ -48,6 +48,9 @@ class Alarms(Agent):
     than half of the nodes fail at once, the others assume for 5 minutes that they are cut off, and report nothing. If
     the network splits into equal halves, both halves report. The agent trusts the other nodes.
 
+    Each metric has its own incidents, so a failed node causes one for each of its metrics. A stream that was stuck
+    learns its level again. A sawtooth, such as the size of a heap, needs another detector.
+
     Args:
         window_s: How long an alarm stays active after the record that raised it, at least 5 s. An anomaly also
             stays active until the stream has had 8 further records.
@@ -109,10 +112,10 @@ class Alarms(Agent):
             threshold: The lowest score of `detector` that is an alarm.
             silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
                 intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``
-                disables this alarm.
+                disables this alarm while the node runs.
             stuck_records: The stream is stuck after this many equal readings in a row. By default, a stream that has
                 changed 24 times is stuck after 12 equal readings, plus four times its longest earlier repetition. A
-                stream may rest at a minimum or maximum at which it started, or which it has reached three times. A
+                stream may rest at a minimum or maximum at which it has rested before. A
                 jump to a constant value counts as an anomaly.
                 ``math.inf`` disables this alarm.
 

@@ -16,8 +16,6 @@ HOLD_RECORDS = 8
 STUCK_RECORDS = 12
 MIN_CHANGES = 24
 """A stream can be stuck only after its value has changed this often."""
-RESTS = 3
-"""A minimum or maximum that was reached this often is a natural limit, such as 0 errors, where a stream may rest."""
 SILENT_INTERVALS = 10
 FIRST_SILENCE_S = 900.0
 """The permitted silence while the usual interval is unknown."""
@@ -38,7 +36,7 @@ class WatchedStream:
         self._silent_s, self._stuck_records = silent_s, stuck_records
         self._level = LevelShift()
         self._value: float = nan
-        self._extremes: dict[float, int] = {}  # how often the stream has reached its minimum and its maximum
+        self._extremes: dict[float, bool] = {}  # whether the stream has rested at its minimum and at its maximum
         self._anomalous = self._stuck = False
         self._repeats = self._most_repeats = self._changes = 0
         self._alarm, self._alarm_at, self._records_left = "", -inf, 0
@@ -69,7 +67,8 @@ class WatchedStream:
             if self._has_records and self._active_at is not None:
                 self._pauses_s.append(now - self._active_at)
             self._has_records, self._arrivals, self._active_at = bool(self._arrivals), 0, now
-        interval_s = median_high(self._pauses_s or [0.0])
+        pauses_s = list(self._pauses_s) or [0.0]
+        interval_s = max(median_high(pauses_s), min(pauses_s[-2:]))  # Two long pauses in a row are a new interval.
         usual_s = max(self._window_s if len(self._pauses_s) > 2 else FIRST_SILENCE_S, SILENT_INTERVALS * interval_s)
         hold_s = max(self._window_s, HOLD_RECORDS * interval_s)
         if now - self._active_at > (self._silent_s or usual_s):
@@ -87,15 +86,15 @@ class WatchedStream:
     def _is_stuck(self, value: float) -> bool:
         # A coarse sensor repeats its values, so the limit grows with the longest run that was no alarm.
         learned = STUCK_RECORDS + 4 * self._most_repeats if self._changes >= MIN_CHANGES else inf
-        rests = self._extremes.get(self._value, 0) >= RESTS
+        rests = self._extremes.get(self._value, False)
         if value == self._value:
             self._repeats += 1
             return self._repeats + 1 >= (self._stuck_records or (inf if rests else learned))
-        if self._changes == 1 and self._repeats >= STUCK_RECORDS:  # The stream was idle until its work started.
-            self._extremes[self._value] = RESTS
+        if self._value in self._extremes and self._repeats >= STUCK_RECORDS:
+            self._extremes[self._value] = True  # This is a natural limit, such as 0 errors.
         elif not rests and self._repeats + 1 < learned:
             self._most_repeats = max(self._most_repeats, self._repeats)
-        visits = self._extremes | {value: self._extremes.get(value, 0) + 1}
-        self._extremes = {each: visits[each] for each in (min(visits), max(visits))}
+        known = {value: False} | self._extremes
+        self._extremes = {each: known[each] for each in (min(known), max(known))}
         self._value, self._repeats, self._changes = value, 0, self._changes + 1
         return False

@@ -6,7 +6,7 @@ A level is the median of a block of records, so this also works for skewed value
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+from dataclasses import dataclass
 
 MIN_LEVELS, MAX_LEVELS = 10, 512
 DELAY = 3
@@ -15,13 +15,15 @@ MARGIN = 1.5
 """The distance from the range that counts as far, in widths of the range."""
 
 
-class Excursion(NamedTuple):
+@dataclass(slots=True)
+class Excursion:
     """A time outside the range. It ends when the level is between `low` and `high` again."""
 
     low: float
     high: float
     record: int
     timestamp_s: float
+    peak: float
 
 
 class UsualRange:
@@ -49,7 +51,7 @@ class UsualRange:
         if min(levels) <= high + margin and max(levels) >= low - margin:
             return None
         self._delayed.clear()
-        return Excursion(low - margin / 3, high + margin / 3, record, timestamp_s)
+        return Excursion(low - margin / 3, high + margin / 3, record, timestamp_s, levels[1])
 
     def is_recovery(self, before: float, after: float) -> bool:
         """Return whether a jump leads back to the earlier range, from a level to which the stream had drifted."""

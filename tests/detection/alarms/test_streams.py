@@ -116,5 +116,16 @@ def test_a_fault_is_one_anomaly_and_its_recovery_is_none(reading):
     assert (set(found[435:500]), {*found[:400], *found[525:]}) == ({"anomaly"}, {""})
 
 
-def test_a_stream_may_rest_at_its_limit():
-    assert alarms([min(value, 270.0) for value in cycle()]) == []
+def test_a_stream_may_rest_only_at_a_limit_where_it_has_rested_before():
+    assert set(kinds([min(value, 270.0) for value in cycle()])[200:]) == {""}
+    assert alarms([float(number % 5) for number in range(200)] + [4.0] * 200)[-1] == "stuck"
+
+
+def test_working_days_are_normal_after_the_first():
+    rng = Random(4)
+    days = [rng.gauss(100 + peak * sin(tau * step / 576) ** 4, 8) for peak in (99, 99, 900, 900) for step in range(288)]
+    assert set(kinds(days)[3 * 288 :]) == {""}
+
+
+def test_a_longer_interval_is_learned_after_two_pauses():
+    assert alarms([1.0] * 30 + [*[nan] * 29, 1.0] * 8) == ["silent", "silent"]
