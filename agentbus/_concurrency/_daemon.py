@@ -82,12 +82,12 @@ def handle_signals(stop: Callable[[], None]) -> socket.socket:
     writer.setblocking(False)
     signal.set_wakeup_fd(writer.detach(), warn_on_full_buffer=False)
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop())
+        signal.signal(number, lambda _number, _frame: stop())
     if WINDOWS:  # The parent may ignore Ctrl-C, and the child would inherit that.
         _win32.call("SetConsoleCtrlHandler", None, False, check=False)
     else:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
     return reader
 

@@ -45,7 +45,7 @@ def accept_stop_requests() -> None:
 def add_signal_handler(loop: AbstractEventLoop, number: int, handler: Callable[[int], object]) -> None:
     """Call a handler in the event loop with the number of a signal, until the loop closes."""
     if WINDOWS:
-        signal.signal(number, lambda *_: loop.is_closed() or loop.call_soon_threadsafe(handler, number))
+        signal.signal(number, lambda _number, _frame: loop.is_closed() or loop.call_soon_threadsafe(handler, number))
     else:
         loop.add_signal_handler(number, handler, number)
 
