@@ -31,9 +31,9 @@ WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(V
 # Each test target belongs to one of three groups, which tell .ci/run what may run at the same time.
 # These targets mostly wait. They run while `interop-install` is still working, so they may need only .venv and
 # `interop-install-programs`.
-INTEROP_WAITING := sites partitions workers interop-windows
+INTEROP_WAITING := sites partitions workers
 # These targets use one CPU core each, so two of them run at a time. The longest come first.
-INTEROP_ONE_CORE := torch clients llama gateways hub traffic prometheus wasi deployment
+INTEROP_ONE_CORE := interop-windows torch clients llama gateways hub traffic prometheus wasi deployment
 # These targets use all cores, so they run alone.
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
