@@ -133,7 +133,7 @@ async def _count_consumers(transport: NatsTransport, name: str) -> int:
         ApiError,
         delay_s=0.1,
         timeout_s=READY_S,
-        only_if=lambda error: isinstance(error, ApiError) and error.number == STREAM_MISSING,
+        only_if=lambda error: error.number == STREAM_MISSING,
     )
     return names["total"]
 
