@@ -41,7 +41,7 @@ def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
         return lambda: None
     # Registering any asyncio signal handler makes signals wake the loop. Otherwise a signal that arrives just before
     # the loop sleeps is noticed only at the next event. The signal used here is never sent.
-    with suppress(NotImplementedError):
+    with suppress(NotImplementedError):  # The event loop of Windows has no signal handlers.
         loop.add_signal_handler(_UNUSED, lambda: None)
     for gone in [key for key, (other, _) in _waiting.items() if other.is_closed()]:
         del _waiting[gone]
