@@ -1,7 +1,8 @@
 """The costs of metrics and traces: ``python -m bench.monitoring``.
 
 Both sides of each measurement run in this process, so its CPU time includes the sender, the handler and the export. The
-collector is another process. The variants take turns, and each figure is the median of the rounds' ratios.
+collector is another process. The variants alternate for seven rounds, and each figure is the median of the rounds'
+ratios.
 
 The figures are a Prometheus scrape of 1,000 agents, the CPU time of a request with 1% or all of the traces sampled, and
 the rate of live events with `Monitor` and `spans()`. Tracing makes requests more expensive even if few are sampled.

@@ -1,7 +1,8 @@
 """``python -m bench.soak``: a long-running test for resource leaks and lost messages.
 
 Four processes exchange messages of all kinds while one of their agents fails repeatedly and their broker is restarted.
-At the end, the command prints the resource usage of each process and the numbers of lost and duplicated messages.
+Each process sends 15 rounds of messages per second. At the end, the command prints the resource usage of each process
+and the numbers of lost and duplicated messages.
 
 The run lasts 20 minutes by default. The broker is restarted alternately by SIGKILL and by a normal shutdown. With
 ``--workers``, an HTTP client also calls workers that host a gateway and a monitor.
