@@ -140,8 +140,9 @@ chromium:
 	@command -v chromium >/dev/null || { [ "$$(id -u)" = 0 ] && apt-get update -qq && apt-get install -y -qq chromium; } || \
 	    { echo "chromium is missing. Install it, for example with: sudo apt-get install chromium"; exit 1; }
 
+# The tests import only a small part of these large packages, so Python compiles the modules on demand.
 $(INTEROP)/.ready: | $(READY)
-	$(BIN)/python -m pip install --quiet --upgrade --target $(INTEROP) $(INTEROP_PACKAGES)
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --target $(INTEROP) $(INTEROP_PACKAGES)
 	@touch $@
 
 $(PROGRAMS)/.ready:
@@ -152,7 +153,7 @@ $(PROGRAMS)/.ready:
 
 $(BROWSER_TOOLS)/.ready: | $(READY)
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
-	$(BIN)/python -m pip install --quiet --upgrade --target $(BROWSER_TOOLS) playwright==1.66.0
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --target $(BROWSER_TOOLS) playwright==1.66.0
 	npm install --silent --no-audit --no-fund --no-update-notifier --prefix $(BROWSER_TOOLS) axe-core@4.14.0
 	@touch $@
 
@@ -164,8 +165,8 @@ $(GATEWAY_SUITES)/.ready: | $(READY)
 	PATH="$(CURDIR)/$(GATEWAY_SUITES)/node/bin:$$PATH" npm install --silent --no-audit --no-fund --no-update-notifier \
 	    --ignore-scripts --prefix $(GATEWAY_SUITES) @modelcontextprotocol/conformance@0.2.0-alpha.12 \
 	    ai@6.0.347 @ai-sdk/openai@3.0.141 zod@4.6.7
-	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/python schemathesis==4.32.5
-	$(BIN)/python -m pip install --quiet --upgrade --target $(GATEWAY_SUITES)/oidc oidc-provider-mock==0.3.4 authlib==1.6.5
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --target $(GATEWAY_SUITES)/python schemathesis==4.32.5
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --target $(GATEWAY_SUITES)/oidc oidc-provider-mock==0.3.4 authlib==1.6.5
 	@touch $@
 
 # Debian's package is unpacked, not installed, so that no service starts.
@@ -180,7 +181,7 @@ $(PROMETHEUS)/.ready:
 
 # Debian's systemd and the libraries that this machine lacks are unpacked, not installed, so that no service starts.
 $(VALIDATORS)/.ready: | $(READY)
-	$(BIN)/python -m pip install --quiet --upgrade --no-warn-conflicts --target $(VALIDATORS)/python kubernetes-validate==1.37.0
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --no-warn-conflicts --target $(VALIDATORS)/python kubernetes-validate==1.37.0
 	@command -v systemd-analyze >/dev/null || ( cd $(VALIDATORS) && \
 	    { $(DOWNLOAD_SYSTEMD) || { apt-get update -qq && $(DOWNLOAD_SYSTEMD); }; } && \
 	    for package in *.deb; do dpkg -x $$package systemd && rm $$package; done ) || \
@@ -188,7 +189,7 @@ $(VALIDATORS)/.ready: | $(READY)
 	@touch $@
 
 $(TRAFFIC)/.ready: | $(READY)
-	$(BIN)/python -m pip install --quiet --upgrade --target $(TRAFFIC) $(TRAFFIC_PACKAGES)
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade --target $(TRAFFIC) $(TRAFFIC_PACKAGES)
 	@touch $@
 
 # The versions are those of constraints.txt. Its hashes are left out, because pip would then demand every package.
