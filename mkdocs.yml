@@ -134,6 +134,9 @@ nav:
       - Overview: reference/README.md
       - API: reference/*
       - glossary.md
+      - gateway-protocols.md
+      - hosted-frameworks.md
+      - enrollers.md
       - wire.md
       - CHANGELOG.md
   - Contributing:

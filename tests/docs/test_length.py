@@ -29,4 +29,6 @@ def test_the_benchmarks_page_is_within_its_limit():
 
 def test_the_reference_is_within_its_limit():
     pages = [words(f"reference/{page.name}") for page in (ROOT / "docs" / "reference").glob("*.md")]
+    not_generated = ("gateway-protocols.md", "hosted-frameworks.md", "enrollers.md")
+    pages += [words(page) for page in not_generated]
     assert 0 < sum(pages) < 120_000

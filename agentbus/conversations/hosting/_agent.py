@@ -71,75 +71,24 @@ def _joined(parts: Sequence[Part]) -> Part:
 class Hosted(Agent):
     """An agentbus agent that wraps an agent written with Pydantic AI, the OpenAI Agents SDK or LangGraph.
 
-    See docs/guides/hosted-agents.md for an introduction.
+    See docs/guides/hosted-agents.md for an introduction, and `Session` for size limits. The rules for each framework,
+    for large values and for a crash during an approval are in docs/hosted-frameworks.md.
 
-    **Output.** A stream includes the text before tool calls, whereas `request` and a gateway without streaming receive
-    only the final output. Structured output arrives as JSON at the end. Attachments reach the model as images. If a
-    validator of Pydantic AI changes streamed output, the new output follows. With the OpenAI Agents SDK, no text is
-    sent until the input guardrails have passed.
+    A stream includes the text before tool calls, whereas `request` and a gateway without streaming receive only the
+    final output. Structured output arrives as JSON at the end. Attachments reach the model as images.
 
-    The finish reason ``length`` raises `AnswerCutOff`, even with your own ``max_tokens``. ``content_filter`` raises
-    `AnswerFiltered`. ``abort``, ``error`` and a missing finish reason raise `AnswerBroken`. Only after ``length`` does
-    the session keep the text. A tool call with invalid JSON never runs.
+    The finish reason ``length`` raises `AnswerCutOff`, even with your own ``max_tokens``, and ``content_filter`` raises
+    `AnswerFiltered`. ``abort``, ``error`` and a missing finish reason raise `AnswerBroken`. The session keeps the text
+    only after ``length``. A tool call with invalid JSON never runs.
 
-    **Sessions.** A session runs one turn at a time, and a turn is cancelled when its caller disconnects. A failed or
-    cancelled turn is stored only if a tool has run, with its call and result. A history from another framework, or one
-    that the installed version cannot read, raises `CheckpointInvalid` and stays unchanged. Return to the earlier
-    version, use another session, or run ``agentbus session rm``.
+    A session runs one turn at a time, and a turn is cancelled when its caller disconnects. A failed or cancelled turn
+    is stored only if a tool has run, with the call and its result. A history from another framework, or one that the
+    installed version cannot read, raises `CheckpointInvalid` and stays unchanged. Return to the earlier version, use
+    another session, or run ``agentbus session rm``.
 
-    **Large values.** An image in a tool's result is stored like an attachment (see `Session`). If the history would
-    exceed `session_limit`, tool results and parts of the state above both a quarter of that limit and 32 KiB are stored
-    separately in the same bucket. They count as 1/64 of their size, so about 16 MiB fit by default. A graph's state is
-    a third larger than its data. In a durable turn of Pydantic AI, each tool result must fit into one broker message
-    (by default, an image of about 700 KB).
-
-    A request that exceeds the model's context is repeated without rerunning tools, first with truncated tool results,
-    and then without the oldest turns. Rate limits and outages never shorten the history. See `Session` for questions
-    that are too long.
-
-    **Tools.** Other agents' tools keep their approvals and time limits, and the model receives the reason for a
-    failure, timeout or denial. Their list is refreshed when an agent with tools starts or stops, and after a turn if it
-    is over five seconds old. The agent's own tools win name conflicts, and keep the framework's time limits and error
-    handling. The target of a handoff has only its own tools.
-
-    **Approvals.** Each call has its own approval, which covers the tool's name and arguments. The ``metadata`` of
-    ``ApprovalRequired`` is not shown. A Pydantic AI call that needs an external result, such as ``CallDeferred``, fails
-    the turn. A graph cannot skip a denied call at a breakpoint, or if the call's ``allowed_decisions`` lack ``reject``,
-    so the turn then ends with `Refused`.
-
-    If the process dies during a pause, a durable turn keeps waiting elsewhere. Otherwise the caller gets an error
-    (``HandlerFailed: Cancelled`` after a graceful stop), and repeats its `Ask` with the same session, text, history and
-    attachments. Chat clients need a named chat for this. The model is not called again, and a decision made meanwhile
-    counts if the original caller has the same name. Without `durable`, an interrupted tool needs a new approval.
-
-    **Graphs.**
-
-    * Model calls are streamed one after the other, except inside tools or with the tag ``nostream``. An unstreamed
-      answer is sent at the end.
-    * An interrupt's value is sent as JSON unless it is a string. With a ``response_schema``, a JSON reply is decoded.
-      Parallel interrupts are asked one per turn.
-    * A breakpoint (``interrupt_before`` or ``interrupt_after``) also ends the turn. Unless it needs an approval, the
-      next `Ask` updates the state and continues the graph.
-    * Pending tool calls are found in any field's messages, also in ``graph.get_subgraphs()``. Breakpoints in a graph
-      that a tool invokes are not detected, so use the approval middleware there.
-    * The session stores the latest checkpoint of the graph, and of each subgraph that is paused or has
-      ``checkpointer=True``. Above `session_limit`, the oldest turns in their ``messages`` are dropped, then the latest
-      tool results are truncated, and finally `SessionFull` is raised.
-    * The state is loaded without ``pickle``. An object is restored if its class appears in the annotations of the state
-      or of a node's input, or if LangGraph lists the class as safe. Other objects become plain data with a warning,
-      including a ``@task`` result that is read after a pause. Return plain data from a task, or name its class in the
-      state. A ``Document`` in a ``ToolMessage`` artifact becomes a dictionary.
-    * A graph keeps its own store, if it has one. The default store holds JSON values until the graph deletes them.
-      Searches support filters, but ignore ``query``, because there is no vector index. An ``async`` node must use the
-      ``async`` methods.
-    * With a budget, an ``async`` node must use `ainvoke`, because ``invoke`` would block the event loop that checks the
-      budget.
-    * Call a subgraph that has ``checkpointer=False`` with ``durability="exit"``, or LangGraph raises an error.
-    * No length limit is sent, but an answer of more than `longest` chunks ends with `AnswerCutOff`. Set ``max_tokens``
-      on the model for an exact limit, and ``stream_usage=True`` for exact costs.
-
-    The result of ``deps`` is not stored. To keep its data between turns, return the same object for each session, or
-    use a bucket.
+    Other agents' tools keep their approvals and time limits, and the model receives the reason for a failure, timeout
+    or denial. Their list is refreshed when an agent with tools starts or stops, and after a turn if it is over five
+    seconds old. The agent's own tools win name conflicts, and keep the framework's time limits and error handling.
 
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
@@ -147,51 +96,33 @@ class Hosted(Agent):
         tools: Search terms, as for `Context.tools`. ``"agent:git log"`` selects the tools of the agent ``git`` that
             match ``log``. Graphs use `langchain_tools` instead.
         deps: Called as ``deps(ask, ctx)`` for each request, and may be async. The result becomes Pydantic AI's
-            ``deps``, or the other frameworks' ``context``. For a graph, a dictionary with the key ``configurable`` is
-            also the ``config``. Any other dictionary becomes ``config["configurable"]`` if the graph has no
-            ``context_schema``. agentbus always sets ``thread_id``.
+            ``deps``, or the other frameworks' ``context``, and is not stored. To keep its data between turns, return
+            the same object for each session, or use a bucket.
         budget: The budget that each model call is charged to, in addition to the request's budget. A call counts once,
-            even if the HTTP client retries it or a ``FallbackModel`` tries several models.
+            even if the HTTP client retries it.
         price: As for `Model`.
         longest: As for `Model`. If the server refuses the limit, a lower limit is tried.
         durable: Whether another process continues a turn after a crash. The OpenAI Agents SDK does not support this
-            option. With Pydantic AI, tool results must be serializable as JSON, and dynamic instructions, validators
-            and output functions run again. A graph continues from its last checkpoint. In a stream, a repeated answer
-            follows the interrupted answer in a new paragraph.
-        approval: The approval name for calls at which the framework pauses. Without it, such a pause is an error. The
-            node must host an `Approvals` agent.
+            option. In a stream, a repeated answer follows the interrupted answer in a new paragraph.
+        approval: The approval name for calls at which the framework pauses. Without it, such a pause is an error. Each
+            call has its own approval, which covers the tool's name and arguments. The node must host `Approvals`.
         overflow: As for `session`. Turns are dropped or summarized down to half the limit, but the latest turn stays.
             Summaries are charged. If a refused turn has called a tool and exceeded `session_limit`, all later turns are
             refused before they start.
-        keep_handoffs: For the OpenAI Agents SDK, whether a turn starts with the previous turn's last agent, which is
-            found by name among the handoffs. The hosted agent's input guardrails always run.
-        to_input: Makes a graph's input from the `Ask`. Without ``messages``, it must also read `Ask.history` and
-            `Ask.system_messages`.
-        to_answer: Makes the answer from a graph's final state. Both functions may be async.
+        keep_handoffs: For the OpenAI Agents SDK, whether a turn starts with the previous turn's last agent.
+        to_input: Makes a graph's input from the `Ask`, and may be async.
+        to_answer: Makes the answer from a graph's final state, and may be async.
         stream_nodes: The graph nodes whose text is streamed, by default all.
-        own_checkpointer: Whether a graph keeps its own checkpointer, whose checkpoints agentbus neither limits nor
-            deletes. The session's name is the ``thread_id``. An `Ask` with a client's history uses the session instead,
-            because the thread cannot be compared with that history. If a resumed node fails, the next `Ask` retries it
-            with the interrupt's earlier answer.
-        approve_interrupts: Whether a graph's interrupts and breakpoints go to the approvers, who see the node's name
-            and the value. A denial stops the graph with `Refused`. After an approval, the node runs again, and
-            ``interrupt`` returns True. Answers to LangChain's ``invoke``, ``stream`` and their async forms are replayed
-            at no cost, and count towards `session_limit`. The signature covers no other recomputed value, such as the
-            time, a tool's result, a failed model call, or an answer from ``generate``, another client library, your own
-            thread pool (use `asyncio.to_thread`) or a subgraph with ``checkpointer=False``. Compute such values in an
-            earlier node. If a node runs models or tools concurrently, a changed value needs a new approval, and a value
-            that keeps changing fails the turn. In other nodes, approvals count in the order of the interrupts. Each
-            approval repeats the actions after the node's earlier interrupts, such as a ``ToolNode``'s approved calls,
-            so make them idempotent, or use ``HumanInTheLoopMiddleware``. Without a session, no answers are replayed
-            after a takeover, so a new draft needs approval.
+        own_checkpointer: Whether a graph keeps its own checkpointer instead of storing its state in the session.
+        approve_interrupts: Whether a graph's interrupts and breakpoints go to the approvers instead of the caller. See
+            docs/hosted-frameworks.md#approved-interrupts for the values that an approval does not cover.
 
     Attributes:
         session_limit: The maximum size of a history, in bytes. Override these attributes in a subclass.
         store_limit: The size of a graph's default store in bytes, 16 MiB by default. Writes beyond it raise
             `StorageFull`.
         streams: Whether to stream text, instead of sending only the final output.
-        run_options: Keyword arguments for the framework's run method. For example, ``{"max_turns": 30}`` raises the
-            limit of ten model calls in the OpenAI Agents SDK. agentbus merges its own additions with your
+        run_options: Keyword arguments for the framework's run method. agentbus merges its own additions with your
             ``capabilities``, ``run_config``, ``hooks``, ``config`` and callbacks.
 
     Raises:

@@ -68,26 +68,20 @@ class Enroller(Agent):
     """Enrolls nodes in a realm, and publishes which nodes have a vote.
 
     With machine files, all enrollers are active, and you may add or kill any of them. In other realms, host exactly one
-    enroller. See docs/guides/identities.md.
+    enroller. See docs/guides/identities.md, and docs/enrollers.md to run an enroller yourself.
 
-    A machine file holds signing keys. For a server that you do not trust, copy only ``servers/N``, ``servers/tls`` and
-    ``servers/accounts.conf`` from the realm's folder, and run ``nats-server -c server.conf`` in ``servers/N``. Run the
-    enrollers on trusted machines, each with a copy of the folder ``enroller/``: ``agentbus run --identity
-    enroller/enroller.id enroller=agentbus.security.enroller:Enroller --set
-    folder=enroller``. A running enroller renews ``enroller.id``.
-
-    After editing ``enroller/admission.json``, run ``agentbus realm push`` and copy the machine files, or restart your
-    own enroller. Over the network, a newcomer cannot get the role ``operator``, ``approver`` or ``enroller``, the agent
-    name ``*``, a sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or with a
-    one-time token, or pass other `terms`.
+    Over the network, a newcomer cannot get the role ``operator``, ``approver`` or ``enroller``, the agent name ``*``, a
+    sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or with a one-time token,
+    or pass other `terms`.
 
     The enroller refuses a node that has the name of another node's agent, and an agent that has the name of another
     node. A key holds its names until it is revoked or can no longer renew. Nodes with an existing conflict still renew.
 
     A new voter set follows within about a second of an enrolment, revocation, expiry or end of probation.
 
-    A compromised enroller can issue identities for the roles whose keys it holds, and redirect members to other
-    servers, so rotate those keys with ``--cut``. It lacks the operator key, and cannot widen permissions.
+    A compromised enroller can read every stream, issue identities for the roles whose keys it holds, and redirect
+    members to other servers, so rotate those keys with ``--cut``. It lacks the operator key, and cannot widen
+    permissions.
 
     Failures have these effects:
 
@@ -97,11 +91,6 @@ class Enroller(Agent):
       revocations.
     * If the enroller's clock jumps over seven days past an enrolment's expiry, the member is deleted. With a corrected
       clock, it can renew, but has no vote until you readmit it or restore the register.
-
-    Without machine files, as with ``agentbus server --secure``, the register is ``enroller/register.json``, and a
-    second enroller takes over the voter sets. If the enroller runs from a copy of its folder, update all files except
-    the register after each command. To revoke a node by name, temporarily replace the original register with the
-    enroller's. Keep the original, which lists your enrolments by hand.
 
     Revoking by name reads the servers' register, and so covers all of a node's keys. With proof of work alone, an
     attacker can take all 4,096 seats.
