@@ -85,9 +85,6 @@ class Node(Speaker):
     Other threads and event loops may call a node's methods. The calls run in the node's own event loop, and raise
     `Closed` after that loop has ended.
 
-    In a notebook, stop the node before you rerun its cell, or you get a warning. Run `agentbus call` in a terminal,
-    because in a cell it blocks the event loop.
-
     docs/configuration.md describes URLs and logging, and docs/guides/own-nats.md describes credentials and clusters. A
     node adds no log handler and prints nothing. A stopping node logs the name of any handler that ignores its
     cancellation.
