@@ -98,8 +98,13 @@ class KeyedEventWorker(BehaviorWorker):
         if self.is_reminder:
             self.consumer, self.recorded_type = reminder_consumer(host.name, kind), f"reminder:{kind}"
             return
+        # The number counts the methods that receive this topic, beginning with those that receive all topics. The
+        # entries then do not depend on the order of the methods in the class.
         siblings = [
-            each for each in host.behaviors.on if each.type is spec.type and each.key not in (None, reminder_key)
+            each
+            for receives in (ALL, spec.topic)
+            for each in host.behaviors.on
+            if each.type is spec.type and each.topic == receives and each.key not in (None, reminder_key)
         ]
         if index := siblings.index(spec):
             self.recorded_type = self.recorded_type.replace(kind, f"{kind}#{index + 1}", 1)

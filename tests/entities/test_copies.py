@@ -428,6 +428,37 @@ async def test_an_older_copy_skips_no_event_of_a_new_method(sim, topic):
 
 
 @pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (["eu"], ["us", "eu"]),
+        (["eu", "us"], ["us", "eu"]),
+        (["eu", "us", "eu"], ["eu", "eu", "us"]),
+        ([">"], ["us", ">"]),
+        (["eu", ">"], [">", "eu"]),
+        (["us", "eu"], ["eu", ">"]),
+    ],
+)
+@simulated
+async def test_a_new_release_may_reorder_the_methods_of_a_type(sim, before, after):
+    def release(topics):
+        def method(name, topic):
+            async def handle(self, _, ctx):
+                ctx.state.lines.append("handled")
+
+            handle.__name__ = name
+            return on(Noted, key="text", topic=topic)(handle)
+
+        methods = {name: method(name, topic) for name, topic in zip("abc", topics, strict=False)}
+        return {"journal": type("Release", (Journal,), methods)()}
+
+    await sim.node("old", agents=release(before))
+    new = await sim.node("new", agents=release(after))
+    await sim.stop("old")
+    await new.publish(Noted(text="k"), topic="eu", durable=True)
+    assert await lines(new, "k") == ["handled"] * sum(topic != "us" for topic in after)
+
+
+@pytest.mark.parametrize(
     ("fixed_keys", "expected"),
     [
         (("text", "key"), {"K": ["x"], "L": ["x"]}),
