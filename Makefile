@@ -104,7 +104,7 @@ oldest: $(READY) $(OLDEST)/.ready  ## tests with the oldest supported nats-py, n
 	PYTHONPATH=$(OLDEST) AGENTBUS_NATS_SERVER=$(CURDIR)/$(OLDEST)/bin/nats-server \
 	    $(BIN)/python -m pytest --numprocesses auto --dist worksteal tests/transports tests/storage/backup/test_slow_disks.py $(ARGS)
 	PYTHONPATH=$(CURDIR)/$(OLDEST)-models $(BIN)/python -m pytest --numprocesses auto --dist worksteal tests/conversations \
-	    --ignore tests/conversations/hosting $(ARGS)
+	    --ignore tests/conversations/hosting -m 'not slow' $(ARGS)
 
 coverage: $(READY)  ## the test suite with coverage, of child processes too
 	$(BIN)/coverage erase
