@@ -193,7 +193,10 @@ class EntityContext(Context, Generic[S]):
 
     @property
     def idempotency_key(self) -> str:
-        """A string that identifies this message at this key. It is the same in each attempt, and in each copy."""
+        """A string that identifies this message at this key. It is the same in each attempt, and in each copy.
+
+        All methods that handle one event for this key share the string. A request that is sent again gets a new one.
+        """
         return self._transaction.idempotency_key
 
     @property

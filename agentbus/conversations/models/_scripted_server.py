@@ -49,8 +49,7 @@ class ScriptedServer:
     """An OpenAI-compatible server with scripted answers, for tests. Use it with ``async with``.
 
     Args:
-        script: A function as for `Model`, which may also yield a `Fault`, or a `Chunk` with server-specific fields. The
-            default, a `Parrot`, echoes the question.
+        script: A function as for `Model`, which may also yield a `Fault`. The default, a `Parrot`, echoes the question.
         port: The port, or 0 for any free port.
         pause_s: The pause before each word.
         strict: Whether histories that a real server would refuse get status 400. A system message may appear only at
