@@ -72,22 +72,23 @@ class Gateway(Agent):
     Args:
         agents: The names of the agents to serve.
         port: The port, or 0 for any free port.
-        host: The local address. An address other than loopback needs `clients`.
-        clients: The path of the clients file. Without it, no key is needed, and the gateway is every request's sender.
-            If the file becomes invalid, the gateway logs the error and keeps its settings, but deleted or commented-out
-            keys still stop working. A client with the name of a running agent or node is refused, because it would get
-            those rights.
+        host: The address to listen on. An address other than loopback needs `clients`.
+        clients: The path of the clients file. Without this file, no API key is needed, and all requests are sent under
+            the gateway's name. If the file becomes invalid, the gateway logs the error and keeps its previous settings,
+            but deleted or commented-out keys still stop working. A client that has the same name as a running agent or
+            node is refused, because the client would get the rights of that agent or node.
         public_url: The address that clients use, such as ``https://example.org/agents``, or several addresses. The
-            proxy may keep or remove the path prefix. ``/openapi.json`` and agent cards name the address used.
-        tls_cert: A PEM file with the certificate chain, which makes HTTPS mandatory.
+            proxy may keep or remove the path prefix. ``/openapi.json`` and agent cards contain the address that the
+            client used.
+        tls_cert: A PEM file with the certificate chain. If it is set, the gateway accepts only HTTPS.
         tls_key: A PEM file with the certificate's private key.
-        allow_origin: The permitted CORS origins, which also get Private Network Access. ``"*"`` and ``null`` admit any
-            page, and so need `clients`.
+        allow_origin: The permitted CORS origins, which are also granted Private Network Access. ``"*"`` and ``null``
+            admit any web page, and therefore require `clients`.
         public_cards: Whether A2A's agent cards can be read without a key.
-        chat_header: The HTTP header that names a chat. The field ``user`` does not, because some programs send one
-            value for everybody.
+        chat_header: The HTTP header that names a chat. The request field ``user`` is not used for this purpose, because
+            some programs send the same value for all users.
         quota_mib: The default storage quota, normally 64 MiB. Without `clients`, all requests share a quota of 192 MiB
-            by default, and durable requests do not count.
+            by default, and durable requests do not count against that quota.
 
     Attributes:
         url: The address, once the gateway listens.

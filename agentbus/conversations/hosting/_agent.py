@@ -72,23 +72,25 @@ class Hosted(Agent):
     """An agentbus agent that wraps an agent written with Pydantic AI, the OpenAI Agents SDK or LangGraph.
 
     See docs/guides/hosted-agents.md for an introduction, and `Session` for size limits. The rules for each framework,
-    for large values and for a crash during an approval are in docs/hosted-frameworks.md.
+    for large values and for a crash while a run waits for approval are in docs/hosted-frameworks.md.
 
-    A stream includes the text before tool calls, whereas `request` and a gateway without streaming receive only the
-    final output. Structured output arrives as JSON at the end. Attachments reach the model as images.
+    A streaming reply includes the text that the model writes before tool calls, whereas `request` and non-streaming
+    gateway clients receive only the final output. Structured output arrives as JSON at the end. Attachments are sent to
+    the model as images.
 
     The finish reason ``length`` raises `AnswerCutOff`, even with your own ``max_tokens``, and ``content_filter`` raises
-    `AnswerFiltered`. ``abort``, ``error`` and a missing finish reason raise `AnswerBroken`. The session keeps the text
-    only after ``length``. A tool call with invalid JSON never runs.
+    `AnswerFiltered`. ``abort``, ``error`` and a missing finish reason raise `AnswerBroken`. The session stores the
+    partial text only if the finish reason is ``length``. A tool call with invalid JSON never runs.
 
     A session runs one turn at a time, and a turn is cancelled when its caller disconnects. A failed or cancelled turn
-    is stored only if a tool has run, with the call and its result. A history from another framework, or one that the
-    installed version cannot read, raises `CheckpointInvalid` and stays unchanged. Return to the earlier version, use
-    another session, or run ``agentbus session rm``.
+    is stored only if a tool has run, and then includes the tool call and its result. If the stored history comes from
+    another framework, or the installed version cannot read it, the turn raises `CheckpointInvalid` and the history
+    stays unchanged. In that case, return to the earlier version, use another session, or run ``agentbus session rm``.
 
     Other agents' tools keep their approvals and time limits, and the model receives the reason for a failure, timeout
-    or denial. Their list is refreshed when an agent with tools starts or stops, and after a turn if it is over five
-    seconds old. The agent's own tools win name conflicts, and keep the framework's time limits and error handling.
+    or denial. The list of these tools is refreshed when an agent with tools starts or stops, and after a turn if the
+    list is over five seconds old. The agent's own tools take precedence in a name conflict, and keep the framework's
+    time limits and error handling.
 
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
@@ -96,31 +98,32 @@ class Hosted(Agent):
         tools: Search terms, as for `Context.tools`. ``"agent:git log"`` selects the tools of the agent ``git`` that
             match ``log``. Graphs use `langchain_tools` instead.
         deps: Called as ``deps(ask, ctx)`` for each request, and may be async. The result becomes Pydantic AI's
-            ``deps``, or the other frameworks' ``context``, and is not stored. To keep its data between turns, return
-            the same object for each session, or use a bucket.
+            ``deps``, or the other frameworks' ``context``, and is not stored. To keep data between turns, return
+            the same object for every turn of a session, or use a bucket.
         budget: The budget that each model call is charged to, in addition to the request's budget. A call counts once,
             even if the HTTP client retries it.
         price: As for `Model`.
         longest: As for `Model`. If the server refuses the limit, a lower limit is tried.
         durable: Whether another process continues a turn after a crash. The OpenAI Agents SDK does not support this
-            option. In a stream, a repeated answer follows the interrupted answer in a new paragraph.
-        approval: The approval name for calls at which the framework pauses. Without it, such a pause is an error. Each
-            call has its own approval, which covers the tool's name and arguments. The node must host `Approvals`.
-        overflow: As for `session`. Turns are dropped or summarized down to half the limit, but the latest turn stays.
-            Summaries are charged. If a refused turn has called a tool and exceeded `session_limit`, all later turns are
-            refused before they start.
+            option. In a streaming reply, a repeated answer follows the interrupted answer in a new paragraph.
+        approval: The name of the approval to request when the framework pauses at a tool call. Without this name, such
+            a pause is an error. Each call has its own approval, which covers the tool's name and arguments. The node
+            must host `Approvals`.
+        overflow: As for `session`. Turns are dropped or summarized until the history fits into half the limit, but the
+            latest turn is kept. Summaries are charged to the budget. With ``"refuse"``, once a turn has called a tool
+            and exceeded `session_limit`, all later turns are refused before they start.
         keep_handoffs: For the OpenAI Agents SDK, whether a turn starts with the previous turn's last agent.
-        to_input: Makes a graph's input from the `Ask`, and may be async.
-        to_answer: Makes the answer from a graph's final state, and may be async.
+        to_input: A function that builds a graph's input from the `Ask`. It may be async.
+        to_answer: A function that builds the answer from a graph's final state. It may be async.
         stream_nodes: The graph nodes whose text is streamed, by default all.
         own_checkpointer: Whether a graph keeps its own checkpointer instead of storing its state in the session.
         approve_interrupts: Whether a graph's interrupts and breakpoints go to the approvers instead of the caller. See
             docs/hosted-frameworks.md#approved-interrupts for the values that an approval does not cover.
 
     Attributes:
-        session_limit: The maximum size of a history, in bytes. Override these attributes in a subclass.
-        store_limit: The size of a graph's default store in bytes, 16 MiB by default. Writes beyond it raise
-            `StorageFull`.
+        session_limit: The maximum size of a history, in bytes. Override this attribute and the others in a subclass.
+        store_limit: The maximum size of a graph's default store in bytes, 16 MiB by default. Writes beyond this size
+            raise `StorageFull`.
         streams: Whether to stream text, instead of sending only the final output.
         run_options: Keyword arguments for the framework's run method. agentbus merges its own additions with your
             ``capabilities``, ``run_config``, ``hooks``, ``config`` and callbacks.

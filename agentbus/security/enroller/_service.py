@@ -67,21 +67,24 @@ START_S = 3.0
 class Enroller(Agent):
     """Enrolls nodes in a realm, and publishes which nodes have a vote.
 
-    With machine files, all enrollers are active, and you may add or kill any of them. In other realms, host exactly one
-    enroller. See docs/guides/identities.md, and docs/enrollers.md to run an enroller yourself.
+    In a realm with machine files, all enrollers are active, and you may add or kill enrollers at any time. In other
+    realms, host exactly one enroller. See docs/guides/identities.md for an introduction, and docs/enrollers.md to run
+    an enroller yourself.
 
-    Over the network, a newcomer cannot get the role ``operator``, ``approver`` or ``enroller``, the agent name ``*``, a
-    sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or with a one-time token,
-    or pass other `terms`.
+    A new node that enrolls over the network cannot get the role ``operator``, ``approver`` or ``enroller``, the agent
+    name ``*``, access to a sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or
+    with a one-time token, or pass different `terms`.
 
     The enroller refuses a node that has the name of another node's agent, and an agent that has the name of another
-    node. A key holds its names until it is revoked or can no longer renew. Nodes with an existing conflict still renew.
+    node. A key's names stay reserved until the key is revoked or its enrolment can no longer be renewed. Nodes whose
+    names already conflict can still renew their enrolments.
 
-    A new voter set follows within about a second of an enrolment, revocation, expiry or end of probation.
+    The enroller publishes a new voter set within about a second of an enrolment, revocation, expiry or end of
+    probation.
 
     A compromised enroller can read every stream, issue identities for the roles whose keys it holds, and redirect
-    members to other servers, so rotate those keys with ``--cut``. It lacks the operator key, and cannot widen
-    permissions.
+    members to other servers. After a compromise, rotate those keys with ``--cut``. An enroller does not hold the
+    operator key, and cannot widen permissions.
 
     Failures have these effects:
 
@@ -89,22 +92,22 @@ class Enroller(Agent):
       are refused.
     * While most servers are down, the enrollers only renew current keys. An enroller that is cut off receives no new
       revocations.
-    * If the enroller's clock jumps over seven days past an enrolment's expiry, the member is deleted. With a corrected
-      clock, it can renew, but has no vote until you readmit it or restore the register.
+    * If the enroller's clock jumps to more than seven days after an enrolment's expiry, the member is deleted. After
+      the clock is corrected, the member can renew, but has no vote until you readmit it or restore the register.
 
-    Revoking by name reads the servers' register, and so covers all of a node's keys. With proof of work alone, an
-    attacker can take all 4,096 seats.
+    Revoking a node by name covers all of the node's keys, because the command reads the register from the servers. If
+    admission requires only proof of work, an attacker can take all 4,096 identities of the realm.
 
     Args:
         folder: The realm's ``enroller/`` folder, which is read for each request, so revocations apply at once.
-        admission: Policies that must all admit a newcomer, by default from ``admission.json``. Normally, or without
-            that file, the join key or a join token is required.
+        admission: The policies that must all admit a new node. By default, they are read from ``admission.json``. With
+            the default settings, or without that file, a new node needs the join key or a join token.
         terms: The roles, names and jobs that new nodes may request.
         valid_s: The longest validity of an enrolment.
-        streams: The streams' limits, as in ``--set streams='{"max_bytes": 1073741824}'``. The default has up to three
-            replicas.
-        bucket_bytes: The default size for `Layout.rooms`.
-        clock: Returns seconds since 1970.
+        streams: The streams' limits, as in ``--set streams='{"max_bytes": 1073741824}'``. By default, a stream has up
+            to three replicas.
+        bucket_bytes: The size of a bucket that `Layout.rooms` does not list.
+        clock: A function that returns the Unix time in seconds.
     """
 
     __agentbus_singleton__ = "each copy would enforce the admission limits separately"
