@@ -68,7 +68,8 @@ class Supervision:
         backoff_s: the delay before the second restart within `within_s`, which then doubles. The first restart is
             immediate.
         max_backoff_s: the longest delay before a restart.
-        start_s: the time limit for opening the lifespans and running all `@on_start` hooks.
+        start_s: the time limit for opening the lifespans and running all `@on_start` hooks. If they take longer, the
+            start fails.
     """
 
     max_restarts: Annotated[int, AtLeast(0), THRESHOLD] = 3

@@ -300,6 +300,10 @@ def index() -> Iterator[str]:
     rows = [(f"[{page.title}]({name}.md)", _contents(name, page)) for name, page in PAGES.items()]
     rows += [(f"[{name.capitalize()}]({name}.md)", said) for name, (said, _) in OTHERS.items()]
     yield table(("page", "contents"), rows)
+    yield (
+        "Further pages describe the [gateway protocols](../gateway-protocols.md), the "
+        "[hosted frameworks](../hosted-frameworks.md) and [enrollers on other machines](../enrollers.md)."
+    )
 
 
 def _contents(file: str, page: Page) -> str:
