@@ -85,7 +85,8 @@ def at(credentials: Credentials, port: int, *, first: bool, scheme: str = "tls")
 
 def nothing_said(capture: Capture, credentials: Credentials) -> None:
     """Neither what is secret nor what is merely not meant for it."""
-    for word in (b"CONNECT", b"jwt", b"sig", credentials.jwt.encode(), credentials.pair.public.encode()):
+    # The keys have quotes, because the random bytes of a TLS handshake can contain any three letters.
+    for word in (b"CONNECT", b'"jwt"', b'"sig"', credentials.jwt.encode(), credentials.pair.public.encode()):
         assert word not in capture.data
     assert credentials.pair.reveal_seed().encode() not in capture.data
 
