@@ -10,7 +10,7 @@ from agentbus import Agent, Node, rpc
 from agentbus._lowlevel import bus_of
 from agentbus.conversations import Ask, Part
 from agentbus.gateways._clients_file import add_client
-from agentbus.storage.turns import _durable_rpc, _journal_writer
+from agentbus.storage.turns import TurnNotFound, _durable_rpc, _journal_writer
 from agentbus.storage.turns._journal_store import JournalStore
 
 from .desk import Clerk, office
@@ -86,23 +86,28 @@ async def test_no_step_starts_after_another_host_has_cancelled_the_turn(monkeypa
 
 @pytest.mark.slow
 async def test_disconnect_cancels_a_turn_that_is_not_yet_announced(monkeypatch):
-    original, accepted = _durable_rpc._asked, asyncio.Event()
+    original, ended = _durable_rpc._asked, asyncio.Event()
 
     async def late(*arguments):
         connection.close()
         await connection.wait_closed()
         await door.http.get("/healthz")
-        reader = await original(*arguments)
-        accepted.set()
-        return reader
+        try:
+            return await original(*arguments)
+        finally:  # The gateway can end the request as soon as it has the turn's id, even before the turn is stored.
+            ended.set()
 
     monkeypatch.setattr(_durable_rpc, "_asked", late)
     monkeypatch.setattr("agentbus.gateways._openai_turn.ANNOUNCE_S", 60)
     async with boatyard(drain_s=60) as (_, site, door):
         _, connection = await open_request(door, "chosen id")
-        await accepted.wait()
+        await ended.wait()
         await door.node.stop()  # It waits for the cancellation.
-        assert (await site.node.turn_state("boat-1", Part)).status == "cancelled"
+        try:
+            status = (await site.node.turn_state("boat-1", Part)).status
+        except TurnNotFound:
+            status = "never stored"
+        assert status in ("cancelled", "never stored")
 
 
 @pytest.mark.slow
