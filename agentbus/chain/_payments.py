@@ -80,7 +80,7 @@ class ChainPayments:
 
     Args:
         chain: A client with the buyer's or the seller's key.
-        address: The contract's address.
+        address: The contract's address. The buyer and the seller must use the same chain and contract.
         folder: Where a seller stores each tab and its newest signed total, by default the key file's path plus
             ``.tabs``. Its processes may share the folder. A buyer stores nothing. A settled tab stays for 15 minutes,
             and is settled again if a reorganization undoes the settlement.
