@@ -104,8 +104,8 @@ class Transaction:
                 self.state = self.kind.FromString(self.entry.state)
             except DecodeError as error:
                 raise SchemaMismatch(
-                    f"the stored state of key {self.key!r} is not a {full_name(self.kind)}. Restore the numbers "
-                    "and types of its fields, or delete the key."
+                    f"the stored state of key {self.key!r} is not a {full_name(self.kind)} ({error}). Restore the "
+                    "numbers and types of its fields, or delete the key."
                 ) from error
             self._unknown = _unknown_fields(self.state)
         return self.state

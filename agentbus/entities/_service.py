@@ -23,7 +23,7 @@ from .._lowlevel.decorators import AgentView
 from .._lowlevel.storage import DurableStreams
 from .._lowlevel.workers import EntityStatistics, NotStarted
 from .._support._storage_defaults import STORAGE_S
-from ..errors import AgentBusError, Busy, DeadlineExceeded
+from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..transports._interface import Subscription
 from ._codec import EntityPartition, EntityTypes
 from ._commits import Committer
@@ -60,6 +60,8 @@ STEP_BACK_S = 3.0
 """This covers several of the periods in which an agent on probation is unsubscribed once."""
 OUT_OF_TOUCH_S = 2.5
 """A holder reads the log each second. After this many seconds without a read, it may have lost its partitions."""
+OTHER_RELEASE_S = 10.0
+"""Seconds that a starting copy waits for an incompatible release to end. A dead copy is detected within this time."""
 STALLED_S = 60.0
 CLOSE_S = OVERDUE_S = 5.0
 
@@ -120,6 +122,26 @@ class EntityService:
         ):
             self._tasks.spawn(work(), f"{self._host.name}: {work.__name__}", context=Context(), on_failure=on_failure)
         await wait_for_event(self._started, STORAGE_S)
+        await self._require_compatible_copies()
+
+    async def _require_compatible_copies(self) -> None:
+        """Raise `ConfigurationError` if running copies skip events of this copy, and it cannot take over from them.
+
+        Recording the new types would also prevent the loss, but then one wrong copy could stop the whole class.
+        """
+        types, deadline_s = self.types, self._now() + OTHER_RELEASE_S
+        while types.missing and types.unrecorded_events and not self._closed:
+            other, overdue = self._view.successor(), self._now() >= deadline_s
+            if other is None and (overdue or self._view.is_current(self._now())):
+                return
+            if other is not None and overdue:
+                raise ConfigurationError(
+                    f"this release of the entity {self._host.name!r} adds {', '.join(types.unrecorded_events)} and "
+                    f"removes {', '.join(types.missing)}, so it cannot take over from the copy on {other.node!r}, "
+                    "which would skip the new events. Stop all copies of the other release first, or add the handlers "
+                    "in one release and remove the old handlers in the next."
+                )
+            await asyncio.sleep(TICK_S)
 
     def resume(self) -> None:
         """Continue all lanes, because handlers may run again."""

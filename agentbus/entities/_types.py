@@ -33,6 +33,11 @@ class RecordedTypes:
         """The recorded types that this copy does not handle."""
         return missing_types(self.recorded, self.handled)
 
+    @property
+    def unrecorded_events(self) -> tuple[str, ...]:
+        """The event types that this copy handles, and that other copies may skip."""
+        return tuple(each for each in missing_types(self.handled, self.recorded) if not each.startswith("reminder:"))
+
     async def refresh(self) -> None:
         """Read the recorded types."""
         await self._change(lambda _: None)

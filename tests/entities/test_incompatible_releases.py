@@ -1,0 +1,97 @@
+"""A release that does not fit the running copies or the stored state gets an error, and loses nothing."""
+
+import pytest
+
+from agentbus import AgentBusError, Message, on, rpc
+from agentbus.entities import Entity, reminder
+from agentbus.entities._codec import EntityTypes, RemoveEntityType
+from agentbus.errors import ConfigurationError
+from tests.entities.journal import Lines, Note, Noted, Read, lines, simulated, status
+
+EU = on(Noted, key="text", topic="eu")
+US = on(Noted, key="text", topic="us")
+CHANGES = {
+    "another topic": (EU, US),
+    "a wider pattern": (EU, on(Noted, key="text", topic="*")),
+    "another type": (on(Note, key="text"), US),
+}
+
+
+def release(*decorators):
+    class Base(Entity):
+        state = Lines
+
+        @rpc(Read, Lines, key="key")
+        async def read(self, _, ctx):
+            return ctx.state
+
+    def method(name):
+        async def handle(self, _, ctx):
+            ctx.state.lines.append("handled")
+
+        handle.__name__ = name
+        return handle
+
+    methods = {name: decorate(method(name)) for name, decorate in zip("ab", decorators, strict=False)}
+    return {"journal": type("Release", (Base,), methods)()}
+
+
+@pytest.mark.parametrize(("before", "after"), CHANGES.values(), ids=CHANGES)
+@simulated
+async def test_the_release_is_refused_and_the_running_copy_continues(sim, before, after):
+    old = await sim.node("old", agents=release(before))
+    with pytest.raises(ConfigurationError, match=r"adds \S+Noted:\S+ and removes .* the copy on 'old'.* Stop all"):
+        await sim.node("new", agents=release(after))
+    await old.publish(Noted(text="k") if before is EU else Note(text="k"), topic="eu", durable=True)
+    assert await lines(old, "k") == ["handled"]
+
+
+@pytest.mark.parametrize("end", ["stop", "crash", "freeze"])
+@pytest.mark.parametrize(("before", "after"), CHANGES.values(), ids=CHANGES)
+@simulated
+async def test_the_release_misses_no_event_after_the_old_copies_have_ended(sim, before, after, end):
+    await sim.node("old", agents=release(before))
+    if end == "stop":
+        await sim.stop("old")
+    else:
+        getattr(sim, end)("old")
+    new = await sim.node("new", agents=release(after))
+    await new.publish(Noted(text="k"), topic="us", durable=True)
+    if end == "freeze":
+        sim.crash("old")
+    await sim.sleep(15)
+    (removed,) = status(new).missing_types
+    await new.request(RemoveEntityType(type=removed), EntityTypes, to="journal")
+    assert await lines(new, "k") == ["handled"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [([EU, US], [US]), ([on(Noted, key="text")], [US]), ([EU, US], [US, reminder(Note)])],
+    ids=["a removed topic", "one topic instead of all", "a new reminder"],
+)
+@simulated
+async def test_a_release_without_new_events_starts_beside_the_old_copies(sim, before, after):
+    await sim.node("old", agents=release(*before))
+    new = await sim.node("new", agents=release(*after))
+    await new.publish(Noted(text="k"), topic="us", durable=True)
+    assert await lines(new, "k") == ["handled"]
+    assert status(new).partitions == ()
+
+
+@simulated
+async def test_a_changed_field_of_the_state_is_named(sim):
+    class Counted(Message, package="incompatible"):
+        lines: float
+
+    old = await sim.node("old", agents=release(EU))
+    await old.publish(Noted(text="k"), topic="eu", durable=True)
+    assert await lines(old, "k") == ["handled"]
+    await sim.stop("old")
+
+    class Changed(type(release(EU)["journal"])):
+        state = Counted
+
+    new = await sim.node("new", agents={"journal": Changed()})
+    with pytest.raises(AgentBusError, match=r"stored state of key 'k' .*\blines\b"):
+        await lines(new, "k")
