@@ -77,7 +77,8 @@ class EntityRunner(AgentRunner):
         except Unauthorized as error:
             remedy = (
                 f"Declare it with `agentbus realm change DIR --entity {self.name}`, and enroll this node with "
-                f"`--agent {self.name}`. With sites, run the node at the entity's home"
+                f"`--agent {self.name}`. With sites, run the node at the entity's home. If the entity is already "
+                "declared, check the enroller's log, because the realm may have no storage left for its bucket"
             )
             raise Unauthorized(f"this node may not run the entity {self.name!r}: {error}. {remedy}.") from error
         self._still_starting()

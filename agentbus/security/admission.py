@@ -329,7 +329,7 @@ class Puzzle:
 
 
 class Quota:
-    """Limits how many identities one sponsor (the first member that vouches) may bring in during a period.
+    """Limits how many identities one sponsor (the signer of the first voucher) may bring in during a period.
 
     Newcomers without a sponsor are counted together. A key that applies again counts as a further newcomer only if it
     uses another node name.

@@ -1,6 +1,6 @@
 """A *voter set* is a numbered list of a realm's enrolled identities, signed by the enroller. Nodes use the newest set
 to count votes, for example on whether an agent is faulty. An identity's entry in a set is called its *seat*, and
-carries at most one vote. An identity's *sponsor* is the first member that supported its application to join the realm.
+carries at most one vote. An identity's *sponsor* is the member that signed the first voucher in its application.
 """
 
 from __future__ import annotations

@@ -40,8 +40,8 @@ def add_founding(add: Callable[..., Any], *, name: str = "--name") -> None:
         type=_quota,
         default="",
         metavar="N/TIME[:no-vote]",
-        help="let each member sponsor at most N new nodes within TIME. The sponsor is the first member that "
-        "vouches. Further nodes are declined, or with ':no-vote' admitted without a vote",
+        help="let each member sponsor at most N new nodes within TIME. The sponsor is the signer of a node's "
+        "first voucher. Further nodes are declined, or with ':no-vote' admitted without a vote",
     )
     add(
         "--probation",
