@@ -4,8 +4,8 @@ Run ``python -m bench.hosting``. The broker is a real nats-server, and the model
 
 Each timed turn uses a new session, a budget and a tool of another agent. Ten processes that share a budget of 100 calls
 must make exactly 100 calls. If a process is killed during the second model call of a durable turn, another process must
-finish the turn without repeating a finished call. With each framework, a run that waits for an approval must survive
-the kill of all processes, and run its tool once.
+finish the turn without repeating a finished call. With each framework, a run that waits for an approval must resume
+after all processes have been killed, and run its tool once.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ STEP_BACK_S = 3.0
 OUT_OF_TOUCH_S = 2.5
 """A holder reads the log each second. After this many seconds without a read, it may have lost its partitions."""
 OTHER_RELEASE_S = 10.0
-"""Seconds that a starting copy waits for an incompatible release to end. A dead copy is detected within this time."""
+"""How long a starting copy waits for incompatible copies to stop. A dead copy is detected within this time."""
 STALLED_S = 60.0
 CLOSE_S = OVERDUE_S = 5.0
 
@@ -125,9 +125,10 @@ class EntityService:
         await self._require_compatible_copies()
 
     async def _require_compatible_copies(self) -> None:
-        """Raise `ConfigurationError` if running copies skip events of this copy, and it cannot take over from them.
+        """Raise `ConfigurationError` if this copy cannot take over from running copies that would skip its events.
 
-        Recording the new types would also prevent the loss, but then one wrong copy could stop the whole class.
+        Recording the new types would also prevent the loss of these events, but a single incompatible copy could
+        then stop the whole entity class.
         """
         types, deadline_s = self.types, self._now() + OTHER_RELEASE_S
         while types.missing and types.unrecorded_events and not self._closed:
@@ -138,8 +139,8 @@ class EntityService:
                 raise ConfigurationError(
                     f"this release of the entity {self._host.name!r} adds {', '.join(types.unrecorded_events)} and "
                     f"removes {', '.join(types.missing)}, so it cannot take over from the copy on {other.node!r}, "
-                    "which would skip the new events. Stop all copies of the other release first, or add the handlers "
-                    "in one release and remove the old handlers in the next."
+                    "which would skip the new events. Stop all copies of the other release first, or add the new "
+                    "handlers in one release and remove the old handlers in the next."
                 )
             await asyncio.sleep(TICK_S)
 

@@ -1,4 +1,4 @@
-"""A release that does not fit the running copies or the stored state gets an error, and loses nothing."""
+"""A release that is incompatible with the running copies or the stored state raises an error, and loses no data."""
 
 import pytest
 

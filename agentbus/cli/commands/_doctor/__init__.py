@@ -281,7 +281,7 @@ async def _check_streams(
             if push or await _has_agents(link, realm, timeout_s):  # otherwise the first agent's node creates it
                 yield Diagnosis("stream", problem, push or remedy)
         elif required:
-            remedy = f"{start} If the stream is still missing, check that program's log for a lack of storage."
+            remedy = f"{start} If the stream is still missing, check that program's log for out-of-storage errors."
             yield Diagnosis("stream", f"Stream {spec.name} does not exist.", remedy)
     log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
     log_s, dead_s = (configs.get(stream, {}).get("max_age", 0) / 1e9 for stream in (log, dead))

@@ -201,11 +201,11 @@ def _show(arguments: Namespace) -> int:
 def _push_words(parser: ArgumentParser) -> None:
     parser.description = (
         "Send the realm's current settings to the servers. After an upgrade, this updates the roles' permissions and "
-        "other settings, and raises a cluster's storage limit to realm.json's disk_bytes for each server. Every "
-        "command that changes the realm also pushes. It first reads the servers' revocations, so that an old copy of "
-        "the folder cannot undo one, and refuses to run if another copy has rotated a signing key. "
-        "It stores the settings, manual enrolments and one-time tokens in the enrollers' register, and rewrites the "
-        "machine files. Copy these "
+        "other settings, and raises a cluster's storage limit to the number of servers times disk_bytes in realm.json. "
+        "Every command that changes the realm also pushes. It first reads the servers' revocations, so that an old "
+        "copy of the folder cannot undo one, and refuses to run if another copy has rotated a signing key. It stores "
+        "the settings, manual enrolments and one-time tokens in the enrollers' register, and rewrites the machine "
+        "files. Copy these "
         "files only if a command asks you to, or after you have edited a server.conf or enroller/admission.json and "
         "pushed. A running server applies a changed file within a second, and ignores an older file. A server with an "
         "empty disk and an old file accepts revoked keys and replaced tokens until it reaches a server that knows the "
