@@ -122,27 +122,28 @@ class EntityService:
         ):
             self._tasks.spawn(work(), f"{self._host.name}: {work.__name__}", context=Context(), on_failure=on_failure)
         await wait_for_event(self._started, STORAGE_S)
-        await self._require_compatible_copies()
+        await self._exclude_incompatible_copies()
 
-    async def _require_compatible_copies(self) -> None:
-        """Raise `ConfigurationError` if this copy cannot take over from running copies that would skip its events.
+    async def _exclude_incompatible_copies(self) -> None:
+        """If this release both adds and removes handlers, record its types, so that older copies cannot skip them.
 
-        Recording the new types would also prevent the loss of these events, but a single incompatible copy could
-        then stop the whole entity class.
+        That pauses the class until the old types are removed. A single wrong copy must not stop a working class, so
+        this raises `ConfigurationError` instead while an older copy runs.
         """
         types, deadline_s = self.types, self._now() + OTHER_RELEASE_S
         while types.missing and types.unrecorded_events and not self._closed:
             other, overdue = self._view.successor(), self._now() >= deadline_s
             if other is None and (overdue or self._view.is_current(self._now())):
-                return
-            if other is not None and overdue:
+                await types.reserve()
+            elif other is not None and overdue:
                 raise ConfigurationError(
                     f"this release of the entity {self._host.name!r} adds {', '.join(types.unrecorded_events)} and "
                     f"removes {', '.join(types.missing)}, so it cannot take over from the copy on {other.node!r}, "
-                    "which would skip the new events. Stop all copies of the other release first, or add the new "
-                    "handlers in one release and remove the old handlers in the next."
+                    "which skips the new events. Stop all copies of the other release, start this release, and then "
+                    "run `agentbus entity rm-type` for each removed type."
                 )
-            await asyncio.sleep(TICK_S)
+            else:
+                await asyncio.sleep(TICK_S)
 
     def resume(self) -> None:
         """Continue all lanes, because handlers may run again."""
@@ -320,7 +321,8 @@ class EntityService:
                 self._host.log.warning(_TAKEN)
                 for partition in lost:
                     self._drop(partition, self._unknown_outcome())
-                self.rebalance()
+            await self._store.persist(self.types.refresh)  # A release can record a type without taking a partition.
+            self.rebalance()
         self._read_s = self._now()
 
     def _commit_ended(

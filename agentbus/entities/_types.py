@@ -54,6 +54,14 @@ class RecordedTypes:
         await self._change(add)
         self.registered = not self.missing
 
+    async def reserve(self) -> None:
+        """Add this copy's types although it lacks others. No release then holds partitions until a type is removed."""
+
+        def add(record: EntityTypes) -> None:
+            record.types[:] = sorted({*record.types, *self.handled})
+
+        await self._change(add)
+
     async def remove(self, name: str, users: Sequence[str]) -> EntityTypes:
         """Remove one entry, or else all entries of a type. Raises `Refused` if it is unknown, or has `users`."""
 

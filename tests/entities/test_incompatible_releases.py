@@ -49,7 +49,7 @@ async def test_the_release_is_refused_and_the_running_copy_continues(sim, before
 @pytest.mark.parametrize("end", ["stop", "crash", "freeze"])
 @pytest.mark.parametrize(("before", "after"), CHANGES.values(), ids=CHANGES)
 @simulated
-async def test_the_release_misses_no_event_after_the_old_copies_have_ended(sim, before, after, end):
+async def test_an_old_copy_that_returns_skips_no_new_event(sim, before, after, end):
     await sim.node("old", agents=release(before))
     if end == "stop":
         await sim.stop("old")
@@ -58,11 +58,43 @@ async def test_the_release_misses_no_event_after_the_old_copies_have_ended(sim, 
     new = await sim.node("new", agents=release(after))
     await new.publish(Noted(text="k"), topic="us", durable=True)
     if end == "freeze":
-        sim.crash("old")
+        sim.thaw("old")
+    else:
+        await sim.node("returned", agents=release(before))
     await sim.sleep(15)
     (removed,) = status(new).missing_types
     await new.request(RemoveEntityType(type=removed), EntityTypes, to="journal")
+    await sim.sleep(1)
     assert await lines(new, "k") == ["handled"]
+
+
+@simulated
+async def test_a_thawed_copy_skips_no_new_event_if_its_heartbeats_arrive_late(sim, monkeypatch):
+    old = await sim.node("old", agents=release(EU))
+    sim.freeze("old")
+    monkeypatch.setattr(old.cells["journal"].service._heartbeats, "_receive", lambda *_: None)
+    new = await sim.node("new", agents=release(US))
+    await new.publish(Noted(text="k"), topic="us", durable=True)
+    sim.thaw("old")
+    await sim.sleep(15)
+    await sim.stop("old")
+    await sim.sleep(1)
+    (removed,) = status(new).missing_types
+    await new.request(RemoveEntityType(type=removed), EntityTypes, to="journal")
+    assert await lines(new, "k") == ["handled"]
+
+
+@simulated
+async def test_a_rollback_misses_no_event_of_the_old_release(sim):
+    for name, handler in ("old", EU), ("new", US):
+        await sim.node(name, agents=release(handler))
+        await sim.stop(name)
+    old = await sim.node("returned", agents=release(EU))
+    await old.publish(Noted(text="k"), topic="eu", durable=True)
+    await sim.sleep(15)
+    (added,) = status(old).missing_types
+    await old.request(RemoveEntityType(type=added), EntityTypes, to="journal")
+    assert await lines(old, "k") == ["handled"]
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,10 @@ _NO_STORAGE, _STREAM_FULL = 10047, 10077
 _NO_ROOM = (_NO_STORAGE, 10002, 10120)
 """The servers or the account have no room for a stream, or the account has no limits for its number of replicas."""
 _REMEDIES = {
-    _NO_STORAGE: "lower max_bytes in StreamLimits or Bucket.open, or give the servers more storage",
+    _NO_STORAGE: (
+        "lower max_bytes in StreamLimits or Bucket.open, or give the servers more storage "
+        '(with identities, see "Add storage" in docs/deployment.md)'
+    ),
     _STREAM_FULL: "purge what is not needed any more, or raise max_bytes",
 }
 """Remedies for permanent errors that have the status code of a temporary error."""
