@@ -426,4 +426,7 @@ class EntityService:
 
 
 _TAKEN = "another copy has taken a partition, so uncommitted handlers will run again"
-_TYPES_REMEDY = "Run the release that handles these types, or remove them with `agentbus entity rm-type`."
+_TYPES_REMEDY = (
+    "If the release that you want to keep handles these types, stop this copy and run that release. Otherwise, stop "
+    "the other release and remove the types with `agentbus entity rm-type`, which discards their waiting events."
+)
