@@ -59,6 +59,16 @@ async def _set_reminder(client: EntityClient, key: int) -> None:
     await client.read(key)
 
 
+async def _set_pending_reminders(client: EntityClient, keys: set[int]) -> None:
+    """Set a reminder for each key. Repeat this if it took so long that a reminder could run before the kill."""
+    async with asyncio.timeout(PATIENCE_S):
+        while True:
+            began_s = time.perf_counter()
+            await asyncio.gather(*(_set_reminder(client, key) for key in keys))
+            if time.perf_counter() - began_s < 0.75 * _DUE_S:
+                return
+
+
 async def _until_reminded(host: Child, keys: set[int]) -> None:
     async with asyncio.timeout(PATIENCE_S):
         while not keys <= set((await status(host))["reminded"]):  # noqa: ASYNC110
@@ -80,7 +90,7 @@ async def takeover(folder: Path, *, keys: int, rounds: int) -> list[Figure]:
         for number in range(rounds):
             survivor = await stack.enter_async_context(copy(client.place, f"copy-{number}"))
             await _until_shared(victim, survivor)
-            await asyncio.gather(*(_set_reminder(client, key) for key in sleepers))
+            await _set_pending_reminders(client, sleepers)
             killed_s = time.perf_counter()
             await victim.kill()
             await asyncio.gather(*(_probe(client, key) for key in probes))
