@@ -15,6 +15,7 @@ import hmac
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from hashlib import sha256
 from itertools import zip_longest
 from pathlib import Path
@@ -26,10 +27,11 @@ from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop, rpc
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
-from ...errors import AgentBusError, Refused
+from ...errors import AgentBusError, Busy, Refused
 from ...messaging._durable._durable_stream_monitor import StreamMonitor
 from ...messaging._durable._durable_streams import DurableStreams
 from ...transports._interface import StreamLimits
+from .._nkeys import KeyPair
 from ..admission import Admission, AllOf, Challenge, longest_quota_s, quotas
 from ..electorate._model import Member
 from ..electorate._voter_register import Register
@@ -151,8 +153,9 @@ class Enroller(Agent):
             state.public.realm,
             lambda key, at_s: storage.snapshot().void(key, at_s),
         )
+        self._signing_key = cache(storage.signing_key)  # Each decision clears the cache, and reads a key only once.
         self._decider = EnrolmentDecider(
-            policy, renewal, storage.signing_key, terms=terms, valid_s=valid_s, granter=storage.granter
+            policy, renewal, self._signing_key, terms=terms, valid_s=valid_s, granter=storage.granter
         )
         self._outages: dict[str, OutageLog] = {}
         self._monitor: StreamMonitor | None = None
@@ -191,13 +194,16 @@ class Enroller(Agent):
         wanted = asked.wish.wanted
         log = ctx.log.bind(asks=wanted.node, role=wanted.role, admission=asked.admission[:32])
         decided = False
+        issuer: KeyPair | None = None
 
         def decide(register: RegistryFile, holders: list[Member]) -> IssuedCredentials | Challenge:
-            nonlocal decided
+            nonlocal decided, issuer
             if decided:  # The earlier decision was not stored.
                 self._decider.forget(asked)
             result = self._decide(asked, register, holders)
             decided = True
+            if not isinstance(result, Challenge):  # The key may be rotated while the decision is being stored.
+                issuer = self._signing_key(wanted.role)
             return result
 
         try:
@@ -207,8 +213,13 @@ class Enroller(Agent):
             raise
         if isinstance(issued, Challenge):
             return encode_puzzle(issued)
+        assert issuer is not None
+        realm = self._storage.snapshot()
+        if issuer.public not in realm.public.roles[wanted.role]:
+            reason = f"the signing key of the role {wanted.role!r} was replaced during the request. Try again."
+            log.warning("not enrolled", why=reason)
+            raise Busy(reason)
         log.info("enrolled", names=list(wanted.names))
-        realm, issuer = self._storage.snapshot(), self._storage.signing_key(wanted.role)
         return encode_grant(issued, realm.public, realm.account_jwt, asked.body, issuer, self._storage.voter_set)
 
     @every(TICK_S, immediately=True)
@@ -270,7 +281,8 @@ class Enroller(Agent):
             )
         for quota, counted in zip_longest(self._quotas, stored.quotas[: len(self._quotas)]):
             quota.recall(counted or {})
-        key = self._storage.signing_key(ROLE)
+        self._signing_key.cache_clear()
+        key = self._signing_key(ROLE)
         register = Register(realm.public.realm, key, None, unrevoked(stored, realm), remembered_s=REENTRY_S)
         result = self._decider.decide(request, realm, register, stored.tokens, self._clock(), holders)
         if not isinstance(result, Challenge):
