@@ -36,7 +36,7 @@ class Delivery:
 
     Attributes:
         attempt: the number of this attempt, which is 1 for live messages. An earlier attempt may have done part of the
-            work.
+            work. The number can repeat after a crash or a stop.
         last: whether a failure of this attempt makes a dead letter. With the default `max_deliver`, an external failure
             is still retried.
         sequence: the event's sequence number in its stream, or 0 for live messages.

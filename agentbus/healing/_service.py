@@ -185,6 +185,7 @@ class Healer(Agent):
 
     __agentbus_singleton__ = "each copy would repeat every action"
     __agentbus_service__ = True
+    # The healer keeps running after a failure, because a new instance would forget the standings.
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(

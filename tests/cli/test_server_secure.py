@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 from pathlib import Path
 
@@ -60,6 +61,23 @@ async def test_a_port_that_is_taken(tmp_path: Path) -> None:
         assert "ServerFailed" in done.err
         assert "address already in use" in done.err
         await end(process, signal.SIGTERM)
+
+
+@pytest.mark.slow
+async def test_ignored_options_are_named_in_warnings(tmp_path):
+    async def ignored(options):
+        async with running("server", "--secure", "--data", str(tmp_path), "--json", *options.split()) as process:
+            await line(process.stdout)
+            ended = await end(process, signal.SIGTERM)
+        assert ended.status == 0
+        return re.findall(r"warning: (\S+) is ignored", ended.err)
+
+    new = await ignored("--port 0 --max-payload 2000000 --monitor-port 8222 --sync-interval always")
+    assert new == ["--monitor-port", "--sync-interval"]
+    config = tmp_path / "realm/servers/1/server.conf"
+    config.write_text(config.read_text().replace("jetstream: {", 'jetstream: {"sync_interval": "always", '))
+    existing = await ignored("--host 127.0.0.2 --port 4223 --max-payload 3000000 --sync-interval always")
+    assert existing == ["--host", "--port", "--max-payload"]
 
 
 WORDS = ("--job", "forecast", "--escrow", "bank", "--bucket", "leases={agent}", "--bucket", "shared=>")

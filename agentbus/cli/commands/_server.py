@@ -19,6 +19,9 @@ Other clients need the user name and password from credentials.json in that fold
 On a non-loopback address, the server drops a silent client after 15 to 20 s, so that a lost machine stops receiving
 requests. On loopback it waits for minutes, so that you can pause a node in a debugger.
 
+With --secure, the server reads its settings from DIR/realm/servers/1/server.conf. --host, --port and --max-payload
+apply only to a new realm, and --sync-interval and --monitor-port are ignored with a warning.
+
 With --secure, the WebSocket is at wss://HOST:PORT. A page connects with the credentials of an identity, and the browser
 must trust the certificate authority in that identity's realm.ca. If only you use the page, it can ask for the identity
 with a file picker, but should not save it. To add a WebSocket to your own nats-server, copy the websocket line that
@@ -59,6 +62,7 @@ if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
 LOOPBACK = ("127.", "::1", "localhost")
+DEFAULT_HOST, DEFAULT_PORT = "127.0.0.1", 4222
 SETTLED = "These options work as in agentbus realm init. They do not change an existing realm."
 SOON = timedelta(days=30)
 """Warn if the certificate expires within this time."""
@@ -79,8 +83,10 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--valid", type=whole_seconds, metavar="TIME", help="with FILE: how long identities are valid (default: 1h)"
     )
-    parser.add_argument("--port", type=port, default=4222, help="the port, or 0 for any free port (default: 4222)")
-    parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
+    parser.add_argument(
+        "--port", type=port, default=DEFAULT_PORT, help="the port, or 0 for any free port (default: 4222)"
+    )
+    parser.add_argument("--host", default=DEFAULT_HOST, help="the address to listen on (default: 127.0.0.1)")
     parser.add_argument(
         "--data",
         type=Path,
@@ -320,6 +326,23 @@ def _warn(realm: RealmFolder) -> None:
         note(f"warning: the server's certificate ends in {left.days} days. Run: agentbus realm renew {folder}")
 
 
+def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
+    """Name each option that a secure server does not follow, because its configuration file decides."""
+    from agentbus.security.realm._server_config import has_setting
+
+    requested = (
+        ("--host", "host", None if arguments.host == DEFAULT_HOST else arguments.host),
+        ("--port", "port", None if arguments.port == DEFAULT_PORT else arguments.port),
+        ("--max-payload", "max_payload", arguments.max_payload),
+        ("--monitor-port", "http", arguments.monitor_port and f"127.0.0.1:{arguments.monitor_port}"),
+        ("--sync-interval", "sync_interval", arguments.sync_interval),
+    )
+    text = config.read_text("utf-8", "replace")
+    for option, name, value in requested:
+        if value and not has_setting(text, name, value):
+            note(f"warning: {option} is ignored, because a secure server reads the setting {name} from {config}")
+
+
 async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.security._node_credential_rotation import Identity
     from agentbus.security.enroller._service import Enroller
@@ -340,6 +363,7 @@ async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
                     fields["websocket"] = f"wss://{host}:{arguments.websocket}"
                 tell(arguments, fields)
                 _warn(realm)
+                _warn_of_ignored_options(arguments, server.folder / "server.conf")
                 await server.wait()
 
     await until_stopped(_run_single(run, realm.server()), "secure server")

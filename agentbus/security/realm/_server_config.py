@@ -18,7 +18,7 @@ from ...transports.embedded._websocket_config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
 """The pings between the servers of a cluster. A hung server is dropped after about 6 s instead of nats-server's
-default of half a minute, so that its clients can be reached on other servers."""
+default of about 90 s, so that its clients can be reached on other servers."""
 _CLIENT_PINGS = {"ping_interval": "5s", "ping_max": 2}
 """A silent client is dropped after about 15 s instead of several minutes. Until then, it still gets requests."""
 _SYNC = {"sync_interval": "always", "max_outstanding_catchup": 4 << 20}
@@ -166,6 +166,15 @@ def differing_limits(text: str, running: Mapping[str, Any]) -> list[str]:
     pairs = {name: (settings.get(name), running.get(name)) for name in ("max_connections", "max_payload")}
     pairs["max_file_store"] = (settings.get("jetstream", {}).get("max_file_store"), storage)
     return [name for name, (written, used) in pairs.items() if isinstance(written, int) and written != used]
+
+
+def has_setting(text: str, name: str, value: object) -> bool:
+    """Return whether a configuration is known to have this value, at the top level or in its ``jetstream`` block."""
+    try:
+        settings = _settings(text)
+    except ValueError:  # An administrator has rewritten the file in another syntax of nats-server.
+        return False
+    return value in (settings.get(name), settings.get("jetstream", {}).get(name))
 
 
 def _settings(text: str) -> dict[str, Any]:
