@@ -25,6 +25,12 @@ Reader = Callable[[int, int, Entry | None], None]
 """Called with the shard, the sequence number, and the entry, which is None if it cannot be decoded."""
 
 
+def _attestation_of(message: StoredMessage) -> Attest | None:
+    """Decode an attestation, unless it names another worker than its subject. Servers authorize only the subject."""
+    attest = decode_attest(message.body)
+    return attest if attest is not None and attest.by.name == message.subject.rpartition(".")[2] else None
+
+
 class Journal:
     """Reads and writes the two streams that store a job on the broker.
 
@@ -212,7 +218,7 @@ class Journal:
         message = await (await self._streams()).after(
             self.results_stream, f"{self._root}.ok.{shard}.*", after, timeout_s=self._timeout_s
         )
-        return None if message is None else (message.sequence, decode_attest(message.body))
+        return None if message is None else (message.sequence, _attestation_of(message))
 
     async def follow(self, reader: Reader) -> Consumption:
         """Call ``reader(shard, sequence, entry)`` for every log entry and attestation, in order from the start.
@@ -228,8 +234,8 @@ class Journal:
                     reader(shard, message.sequence, decode_entry(message.body))
             else:
                 shard = self._shard(message.subject, -2)
-                attest = decode_attest(message.body)
-                if shard is not None and attest is not None and attest.by.name == message.subject.rpartition(".")[2]:
+                attest = _attestation_of(message)
+                if shard is not None and attest is not None:
                     reader(shard, message.sequence, attest)
 
         filters = (f"{self._root}.out.*", f"{self._root}.ok.*.*")

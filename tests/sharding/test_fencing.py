@@ -11,7 +11,8 @@ from agentbus import Node
 from agentbus.errors import AgentStopped, ConfigurationError, Conflict
 from agentbus.peers import PeerId
 from agentbus.sharding import Claim, Journal, Segment, ShardJob, collect
-from agentbus.sharding._model import digest_of
+from agentbus.sharding._codec import encode
+from agentbus.sharding._model import Attest, digest_of
 from agentbus.storage import Bucket
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from tests.nats_server import NatsServer
@@ -114,3 +115,20 @@ async def test_a_job_with_fewer_shards_than_its_inputs_is_refused(url: str) -> N
             await Node(url, agents={"w1": Chain(fewer, config=CONFIG)}).start()
         with pytest.raises(ConfigurationError, match="has shards 0 to 0, no shard 1"):
             await Journal(feeder.transport, "default", fewer).put(1, b"", message_id="x")
+
+
+@pytest.mark.parametrize(
+    ("subject", "unverified"), [("ok.0.{name}", 0), ("ok.0.author", 1), ("ok.0.x", 1), ("out.0", 1)]
+)
+async def test_collect_counts_an_attestation_only_on_its_workers_subject(url, subject, unverified):
+    async with Node(url) as node:
+        journal = Journal(node, JOB)
+        await journal.ensure()
+        stored = await journal.put(0, b"input", message_id="input")
+        claim = Claim(holder=PeerId("author", 1), node="one", token=1, rewind_to=0)
+        claimed = await journal.append(0, claim, expected=0, message_id="claim")
+        segment = await journal.append(0, commit(1, 0, stored), expected=claimed, message_id="segment")
+        for name in ("x", "y"):
+            body = encode(Attest(segment=segment, by=PeerId(name, 1)))
+            await node.transport.store(f"default.shard.chain.{subject.format(name=name)}", body, message_id=name)
+        assert (await collect(node, JOB)).unverified == unverified
