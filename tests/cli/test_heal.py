@@ -6,8 +6,10 @@ import pytest
 
 from agentbus import Node
 from agentbus.cli._main import main
+from agentbus.cli.commands._heal import _merged
 from agentbus.faults import LYING, SLOW, Fault
 from agentbus.healing import Healer, HealingConfig
+from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership, local
 from tests.cli.commands import agentbus, line, running
 from tests.nats_server import NatsServer
@@ -50,6 +52,29 @@ async def test_the_log_says_what_was_done_and_why(server: NatsServer, realm: str
     assert len(refused) == 1
     assert " +" in refused[0]
     assert '"fault": "lying/w@three/' in first
+
+
+async def test_the_log_of_a_new_realm_is_empty_and_can_be_followed(server, realm):
+    words = ("heal", "log", "--json", "--url", server.url, "--realm", realm)
+    ended = await agentbus(*words)
+    assert (ended.status, ended.out) == (0, "")
+    async with running(*words, "--follow") as follower, Node(server.url, realm=realm) as publisher:
+        assert "has not stored any healing actions" in await line(follower.stderr)
+        await publisher.publish(HealingAction(action="restart"), topic="one", durable=True)
+        assert '"action": "restart"' in await line(follower.stdout)
+
+
+@pytest.mark.parametrize(
+    ("stored", "lines"),
+    [
+        ([(0, "a"), (1, "b")], [["a", "b"]]),
+        ([(0, "a"), (1, "b"), (20, "b"), (21, "a")], [["a", "b"], ["b", "a"]]),
+        ([(0, "a"), (3600, "b")], [["a"], ["b"]]),
+    ],
+)
+def test_a_recurring_action_gets_its_own_line(stored, lines):
+    steps = [(time_s, HealingAction(fault="slow/w@c/1", action="restart", by=by)) for time_s, by in stored]
+    assert [each.by for each in _merged(steps)] == lines
 
 
 async def test_a_dry_run_says_what_would_be_done_and_changes_nothing(server: NatsServer, realm: str) -> None:

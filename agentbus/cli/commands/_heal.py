@@ -17,6 +17,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from agentbus import faults
+from agentbus._concurrency._retry import retry
 from agentbus._inspection._healing_log import log_place, read_events
 from agentbus._inspection._queries import CommandConnection
 from agentbus._support._subjects import Subjects
@@ -26,6 +27,7 @@ from agentbus.messaging._encoding._inbound_message import foreign_error
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.runtime._node_identity_interface import NodeIdentity
 from agentbus.transports._interface import StoredMessage
+from agentbus.transports.nats._jetstream import STREAM_MISSING, ApiError
 
 from .. import _output as output
 from .._broker_connection import linked
@@ -38,6 +40,8 @@ PLAN_COLUMNS = ("FAULT", "ACTION", "OUTCOME", "TARGET", "RULE")
 NUMBERS = ("AFTER",)
 WAITING = 10_000
 """The maximum number of log entries that wait to be printed. Beyond it, the oldest are dropped."""
+MERGE_S = 60.0
+"""Equal actions of different nodes share a line if they were stored within this time."""
 KINDS = (
     faults.FAILED,
     faults.LYING,
@@ -113,7 +117,11 @@ async def show_log(arguments: Namespace) -> None:
 
 async def _follow(link: CommandConnection, arguments: Namespace) -> None:
     queue: asyncio.Queue[StoredMessage] = asyncio.Queue(WAITING)
-    await _receive(link, arguments, queue)
+    try:
+        await _receive(link, arguments, queue)
+    except ApiError as error:
+        _report_missing_log(error, arguments.realm)
+        await retry(lambda: _receive(link, arguments, queue), ApiError, only_if=_is_missing, delay_s=1.0)
     while True:
         stored = await queue.get()
         for action in _actions(stored, arguments.identity):
@@ -124,10 +132,25 @@ async def _follow(link: CommandConnection, arguments: Namespace) -> None:
                 output.line("  ".join(printable(cell) or "-" for cell in cells))
 
 
+def _is_missing(error: ApiError) -> bool:
+    return error.number == STREAM_MISSING
+
+
+def _report_missing_log(error: ApiError, realm: str) -> None:
+    """Print a note if the log's stream has not been created yet. Raise any other error."""
+    if not _is_missing(error):
+        raise error
+    output.note(f"realm {realm!r} has not stored any healing actions yet")
+
+
 async def _stored(link: CommandConnection, arguments: Namespace) -> list[tuple[float, HealingAction]]:
-    """Read the stored log. Raises `StorageFailed` if nothing was ever stored, or `DeadlineExceeded`."""
+    """Read the stored log. Raises `StorageFailed` or `DeadlineExceeded`."""
     stream, patterns = log_place(link.transport, arguments.realm)
-    newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
+    try:
+        newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
+    except ApiError as error:
+        _report_missing_log(error, arguments.realm)
+        return []
     end = max((message.sequence for message in newest if message is not None), default=0)
     steps: list[tuple[float, HealingAction]] = []
     if not end:
@@ -167,13 +190,17 @@ def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> Iterator[H
 
 
 def _merged(steps: list[tuple[float, HealingAction]]) -> list[_LogLine]:
-    lines: dict[tuple[str, str, str, str], _LogLine] = {}
+    lines: list[_LogLine] = []
+    latest: dict[tuple[str, str, str, str], _LogLine] = {}
     for at_s, action in steps:
         key = (action.fault, action.action, action.outcome, action.target)
-        line = lines.setdefault(key, _LogLine(at_s, action, []))
-        if action.by not in line.by:
-            line.by.append(action.by)
-    return list(lines.values())
+        line = latest.get(key)
+        # A fault keeps its key until its node restarts, so a fault that recurs has the same key.
+        if line is None or action.by in line.by or at_s - line.time_s > MERGE_S:
+            line = latest[key] = _LogLine(at_s, action, [])
+            lines.append(line)
+        line.by.append(action.by)
+    return lines
 
 
 def _row(line: _LogLine) -> list[str]:
