@@ -52,9 +52,9 @@ OVERLOADED = "overloaded"
 LEFT_OUT = "left-out"
 """An agent in federated learning whose model updates are rejected or unusable, round after round."""
 SILENT = "silent"
-"""An agent that sends nothing although its node is alive."""
+"""A live node whose detection service sends nothing."""
 FALSE_ACCUSER = "false-accuser"
-"""An agent that accused others of faults that no other agent could reproduce."""
+"""A node whose accusations other nodes have repeatedly refuted."""
 MISBEHAVING = "misbehaving"
 """A node whose messages are ignored, because it sends too many messages, signs invalid messages, or fails jobs that it
 accepted.

@@ -301,7 +301,7 @@ def cooperative(
     * If a job that the agent has won must wait, its cost is calculated again. If the agent then refuses, the next best
       bidder gets the job.
     * If a waiting job has become more expensive, the agent tries once to subcontract it, for at most the new cost. A
-      competitive or hybrid agent also pays no more than its own payment. The buyer's price is unchanged. A job is never
+      competitive or hybrid agent also pays no more than its own payment. The buyer never pays more. A job is never
       subcontracted twice, after it has started, or if its reply is streamed.
     * The behavior stores up to 4,096 open bids and 64 MiB of their jobs. Beyond that, it discards its oldest bids, and
       refuses the job if a discarded bid wins.

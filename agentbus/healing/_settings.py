@@ -46,8 +46,9 @@ class Healing:
 
     Attributes:
         network: selects the timeouts. See docs/guides/healing-rules.md#timeouts-and-quorum.
-        faulty: the number of nodes that may lie at once. At most `faulty` nodes, and at most a third of all nodes, are
-            quarantined or restarting at once. An action that this limit blocks is logged, and is retried for a minute.
+        faulty: the number of nodes that may lie at once. The rules quarantine or restart at most `faulty` nodes at
+            once, and at most a third of all nodes. An action that this limit blocks is logged, and is retried for a
+            minute.
         policy: the rules, by default `Policy()`. `Rehost` is ignored, because singletons move by themselves.
         reproducers: the `agentbus.detection.Reproducer` for each kind of fault that you pass to `Context.accuse`.
 
