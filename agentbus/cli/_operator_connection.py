@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING
 
@@ -20,16 +21,18 @@ if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
 
+def find_realm(folder: Path) -> Path | None:
+    """Return the realm's folder, given that folder or the data folder of `agentbus server --secure`."""
+    return next((each for each in (folder, folder / "realm") if (each / "realm.json").exists()), None)
+
+
 def realm_folder(arguments: Namespace) -> RealmFolder:
     """Open the folder in ``DIR``. Raises `UsageError` or `ConfigurationError`."""
     from agentbus.security.realm._operator_folder import RealmFolder
 
     if arguments.link:
         raise UsageError("DIR already specifies the servers and the realm. Leave out --url, --realm and --identity.")
-    folder = arguments.folder
-    if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
-        folder /= "realm"  # the data folder of `agentbus server --secure`
-    return RealmFolder(folder)
+    return RealmFolder(find_realm(arguments.folder) or arguments.folder)
 
 
 @asynccontextmanager

@@ -156,3 +156,18 @@ def test_a_site_dials_every_server_of_a_hub_that_has_become_a_cluster(realm):
     certificate = x509.load_pem_x509_certificate((realm.folder / "servers" / "tls" / "server.pem").read_bytes())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert "hub.example" in names.get_values_for_type(x509.DNSName)
+
+
+def test_init_finds_the_realm_in_the_data_folder_of_a_secure_server(tmp_path):
+    realm = create(tmp_path / "realm", Layout(realm="shop"), now_s=NOW_S)
+    run("site", "init", tmp_path, "--hub", "127.0.0.1:7422")
+    assert "tls" in settings(realm.server() / "server.conf")["leafnodes"]
+    assert not (tmp_path / "hub").exists()
+    with pytest.raises(AgentBusError, match="these sites: none"):
+        run("site", "rm", tmp_path, "south")
+
+
+def test_an_existing_plain_hub_takes_precedence_over_a_nested_realm(hub):
+    create(hub / "realm", Layout(realm="shop"), now_s=NOW_S)
+    with pytest.raises(AgentBusError, match="these sites: north"):
+        run("site", "rm", hub, "south")

@@ -33,8 +33,9 @@ from agentbus.transports._stream_specs import StreamLimits
 from ..._broker_connection import CONNECT_S
 from ..._common_options import tell
 from ..._error_output import UsageError
+from ..._operator_connection import find_realm
 from ..._output import note
-from ._plain_folder import PlainSiteFolder
+from ._plain_folder import STATE, PlainSiteFolder
 from ._store_seeding import START_S, offline_server
 
 if TYPE_CHECKING:
@@ -50,14 +51,14 @@ _DRAIN_CHECKS = 4
 
 def init(arguments: Namespace) -> int:
     folder: Path = arguments.folder
-    if _has_identities(folder):
+    if secure := _secure_folder(folder):
         from ._realm_folder import RealmSiteFolder
 
         if any(value is not None for value in (arguments.realm, arguments.listen, arguments.port)):
             raise UsageError(
                 f"the realm in {folder} has its own name and address. Leave out --realm, --listen and --port"
             )
-        hub: SiteFolder = RealmSiteFolder.create(folder, arguments.hub)
+        hub: SiteFolder = RealmSiteFolder.create(secure, arguments.hub)
     else:
         port = _checked_port(PORT if arguments.port is None else arguments.port)
         if port == split_address(arguments.hub)[1]:
@@ -94,7 +95,8 @@ async def add(arguments: Namespace) -> None:
                 f"{home} is written, but the hub does not copy the site's events yet, because it is not reachable "
                 f"({error}). The events wait at the site. Start the hub, and run: {again}"
             ) from None
-        note(f"The hub has not added the site yet: {error}. An enroller will add it once the hub is running.")
+        reason = str(error).rstrip(".")
+        note(f"The hub has not added the site yet: {reason}. An enroller will add it once the hub is running.")
     if isinstance(hub, PlainSiteFolder):
         hub.write_site(name, options)
     else:
@@ -120,16 +122,18 @@ async def remove(arguments: Namespace) -> None:
     tell(arguments, {"removed": name})
 
 
-def _has_identities(folder: Path) -> bool:
-    return (folder / "realm.json").exists()
+def _secure_folder(folder: Path) -> Path | None:
+    """Return the folder of a realm with identities. An existing plain hub takes precedence over a nested realm."""
+    found = find_realm(folder)
+    return None if found != folder and (folder / STATE).exists() else found
 
 
 def _open(folder: Path) -> SiteFolder:
-    if not _has_identities(folder):
+    if (secure := _secure_folder(folder)) is None:
         return PlainSiteFolder(folder)
     from ._realm_folder import RealmSiteFolder
 
-    return RealmSiteFolder(folder)
+    return RealmSiteFolder(secure)
 
 
 def _unknown(hub: SiteFolder, name: str) -> ConfigurationError:
