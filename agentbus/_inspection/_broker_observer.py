@@ -92,7 +92,7 @@ class BrokerObserver:
         except AgentBusError as error:
             known = part != "Servers" and str(error) == self.unreadable.get("Servers")
             self.unreadable[part] = (
-                f"{error}. {PERMIT}" if isinstance(error, Unauthorized) and not known else str(error)
+                f"{str(error).rstrip('.')}. {PERMIT}" if isinstance(error, Unauthorized) and not known else str(error)
             )
             (self.denied.add if isinstance(error, Unauthorized) else self.denied.discard)(part)
         else:

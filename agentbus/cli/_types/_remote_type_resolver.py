@@ -61,7 +61,8 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
     except SchemaMismatch:
         return
     except Unauthorized as error:
-        raise Unauthorized(f"{error}. Use an operator's identity if this one's role may not ask agents") from None
+        remedy = "Use an operator's identity if this one's role may not ask agents"
+        raise Unauthorized(f"{str(error).rstrip('.')}. {remedy}") from None
     known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
 
 

@@ -69,7 +69,8 @@ _REMEDIES = {
 """Remedies for permanent errors that have the status code of a temporary error."""
 _NO_SERVER = (
     "no server answers. Start most of the cluster's servers, enable jetstream on the server, "
-    "or create the stream with ensure_stream"
+    "or create the stream with ensure_stream. With identities, an enroller creates the streams, and a site's own "
+    "bucket needs agentbus site add --bucket"
 )
 
 
