@@ -26,7 +26,7 @@ Reader = Callable[[int, int, Entry | None], None]
 
 
 def _attestation_of(message: StoredMessage) -> Attest | None:
-    """Decode an attestation, unless it names another worker than its subject. Servers authorize only the subject."""
+    """Decode an attestation if its body and subject name the same worker. Servers authorize only the subject."""
     attest = decode_attest(message.body)
     return attest if attest is not None and attest.by.name == message.subject.rpartition(".")[2] else None
 

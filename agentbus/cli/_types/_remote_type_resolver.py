@@ -61,7 +61,7 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
     except SchemaMismatch:
         return
     except Unauthorized as error:
-        remedy = "Use an operator's identity if this one's role may not ask agents"
+        remedy = "Use an operator's identity if your role may not send requests to agents"
         raise Unauthorized(f"{str(error).rstrip('.')}. {remedy}") from None
     known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
 

@@ -41,7 +41,7 @@ NUMBERS = ("AFTER",)
 WAITING = 10_000
 """The maximum number of log entries that wait to be printed. Beyond it, the oldest are dropped."""
 MERGE_S = 60.0
-"""Equal actions of different nodes share a line if they were stored within this time."""
+"""Identical actions by different nodes share a line if they were stored within this time."""
 KINDS = (
     faults.FAILED,
     faults.LYING,

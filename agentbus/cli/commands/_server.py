@@ -327,7 +327,7 @@ def _warn(realm: RealmFolder) -> None:
 
 
 def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
-    """Name each option that a secure server does not follow, because its configuration file decides."""
+    """Warn about each option that a secure server ignores because its configuration file takes precedence."""
     from agentbus.security.realm._server_config import has_setting
 
     requested = (

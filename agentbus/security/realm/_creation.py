@@ -27,8 +27,8 @@ from ._state_file import REALM, RealmState
 
 _README = """The keys of this realm's operator, of its accounts and of its certificate authority.
 
-Anyone with these keys has full control of the realm. agentbus doctor DIR, agentbus restore, and most commands that
-change the realm or its sites need them. Move this folder to an offline medium, and move it back for these commands.
+Anyone with these keys has full control of the realm. You need them for agentbus doctor DIR, agentbus restore, and most
+commands that change the realm or its sites. Move this folder to an offline medium, and move it back for these commands.
 Neither servers nor enrollers nor nodes need it.
 """
 

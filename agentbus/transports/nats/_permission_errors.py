@@ -82,9 +82,9 @@ class PermissionErrorTracker:
         if subject not in self.denied:
             self.denied.append(subject)
         error_text = (
-            f"this identity may not send to {subject!r}: its role does not allow it. A bucket or sharded job must be "
-            "declared with agentbus realm change, and a job also needs agentbus identity enroll --job. If an older "
-            "version created the realm, update its permissions with agentbus realm push."
+            f"this identity may not send to {subject!r}: its role does not allow it. To use a bucket or sharded job, "
+            "declare it with agentbus realm change. For a job, also pass --job to agentbus identity enroll. If an "
+            "older version created the realm, update its permissions with agentbus realm push."
         )
         headers = Denial(
             {

@@ -152,8 +152,8 @@ class PullConsumer(ConsumerLifecycle):
         except ApiError as error:
             if error.number == STREAM_MISSING:
                 if not await self._stream.make_again(spec.stream, deadline):
-                    remedy = "create it with ensure_stream first, or start an enroller if the realm has identities"
-                    raise StorageFailed(f"{what}: no such stream; {remedy}") from None
+                    remedy = "Create it with ensure_stream first, or start an enroller if the realm has identities"
+                    raise StorageFailed(f"{what}: no such stream. {remedy}") from None
                 await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
                 return
             if error.number not in CONSUMER_EXISTS:
