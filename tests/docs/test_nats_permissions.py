@@ -15,6 +15,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Backoff, Context, DeadlineExceeded, Node, StreamLimits, cooperative, every, on, rpc
 from agentbus._support._subjects import matches
+from agentbus.runtime._lifecycle import _duplicate_agent_detection
 from agentbus.storage import Bucket, Put
 
 from ..cli.tabs import Tabs, balance, charge
@@ -314,6 +315,10 @@ async def test_the_configuration_lets_agents_talk(tmp_path: Path, monkeypatch: p
         urls = f"nats://worker:secret-w@{server.where}", f"nats://operator:secret-o@{server.where}"
         for scenario in (publishes, hears, asks, answers, answers_clients):
             await scenario(*urls)
+        monkeypatch.setattr(_duplicate_agent_detection, "ANSWER_S", 0)
+        async with worker(urls[0], Answering()) as node:
+            await _duplicate_agent_detection.warn_of_duplicates(node)  # `agentbus run` makes this check.
+            await node.transport.flush()
     finally:
         server.stop()
     assert "Violation" not in (tmp_path / "nats.log").read_text()
