@@ -100,6 +100,14 @@ class _Deferred:
     next_s: float
 
 
+def _record_time(times: dict[str, float], trouble: Trouble, now: float) -> None:
+    """Store the time of a fault as the newest entry, and drop the oldest entry beyond `MAX_REMEMBERED`."""
+    times.pop(trouble.id, None)
+    times[trouble.id] = now
+    if len(times) > MAX_REMEMBERED:
+        del times[next(iter(times))]
+
+
 class HealingMachine:
     """Decides what one node does about faults.
 
@@ -126,6 +134,7 @@ class HealingMachine:
         self._turns = ActionFailover(me, self.config)
         self._voices = ReportQuorum(self.config)
         self._faults_received_s: dict[str, float] = {}
+        self._faults_adopted_s: dict[str, float] = {}
         self._deferred: dict[str, _Deferred] = {}
         self._restarting: dict[str, tuple[int, float]] = {}
         self.fleet = FleetMajority(knowledge)
@@ -212,10 +221,9 @@ class HealingMachine:
             return self._condemn(trouble, now)
         if self._is_known(trouble, now):
             return []
-        self._faults_received_s.pop(trouble.id, None)  # then it is the newest again
-        self._faults_received_s[trouble.id] = now
-        if len(self._faults_received_s) > MAX_REMEMBERED:
-            del self._faults_received_s[next(iter(self._faults_received_s))]
+        _record_time(self._faults_received_s, trouble, now)
+        if self._is_recent(self._faults_adopted_s, trouble, now):  # Other nodes' reports overtook this verdict.
+            self.knowledge.forget(trouble.kind, life)
         try:
             steps = self._plan(trouble, now)
         except Exception as error:  # An error in a user's rule must not stop healing.
@@ -230,6 +238,9 @@ class HealingMachine:
             return [Log(record=nothing(trouble, broken))]
         return self._execute(trouble, steps, now, now)
 
+    def _is_recent(self, times: dict[str, float], trouble: Trouble, now: float) -> bool:
+        return trouble.id in times and now - times[trouble.id] < self.config.repeat_s
+
     def _is_known(self, trouble: Trouble, now: float) -> bool:
         """Return whether a fault needs no new plan.
 
@@ -237,7 +248,7 @@ class HealingMachine:
         itself. If the node only adopted the quarantine from other nodes, it has not yet planned the remaining actions.
         """
         life = trouble.life
-        if now - self._faults_received_s.get(trouble.id, -1e18) < self.config.repeat_s:
+        if self._is_recent(self._faults_received_s, trouble, now):
             return True
         belief = self.knowledge.belief(life)
         if trouble.kind == FAILED or belief is None or belief.standing is not Standing.QUARANTINED:
@@ -500,7 +511,9 @@ class HealingMachine:
             return []
         if action.takes_out and not over:
             self._limits.take(trouble, now)
-        self.knowledge.remember(trouble.kind, life, now)
+        if not self._is_recent(self._faults_received_s, trouble, now):
+            _record_time(self._faults_adopted_s, trouble, now)
+            self.knowledge.remember(trouble.kind, life, now)
         return [Log(record=record_of(trouble, action, "told", outcome_of(belief, now))), Tell(belief=belief)]
 
     def _elapsed(self, now: float) -> list[Effect]:

@@ -376,3 +376,23 @@ def test_rendezvous_keeps_the_order_of_those_who_stay(nodes: set[str], key: str,
 def test_the_least_loaded_come_first_and_the_unknown_last() -> None:
     load = {"a": 3.0, "b": 1.0, "c": None}
     assert least_loaded("k", ["a", "b", "c"], load.get) == ["b", "a", "c"]
+
+
+@pytest.mark.parametrize(("kind", "standing"), [(SLOW, Standing.PROBATION), (LYING, Standing.QUARANTINED)])
+@pytest.mark.parametrize(("verdict_s", "faults"), [(0.9, 1), (1.1, 1), (8.0, 2)])
+def test_a_verdict_and_other_nodes_reports_of_it_count_as_one_fault(kind, standing, verdict_s, faults):
+    made, verdict = machine(HealingConfig(faulty=1)), trouble(kind, "n3")
+    belief = Belief(life=verdict.life, standing=standing, kind=kind, since_s=1.0, until_s=11.0)
+    events = [(verdict_s, verdict), *((1.0, Told(belief=belief, by=by)) for by in ("n1", "n2"))]
+    for now, event in sorted(events, key=lambda pair: pair[0]):
+        made.handle(event, now)
+    assert made.knowledge.count(verdict.life, 9.0) == faults
+
+
+def test_adopting_a_stricter_standing_for_a_known_verdict_adds_no_fault():
+    made, verdict = machine(HealingConfig(faulty=1)), trouble(SLOW, "n3")
+    made.handle(verdict, 1.0)
+    for by in ("n1", "n2"):
+        made.handle(Told(belief=Belief(life=verdict.life, standing=Standing.QUARANTINED, kind=SLOW), by=by), 1.1)
+    assert made.knowledge.standing(verdict.life.peer) is Standing.QUARANTINED
+    assert made.knowledge.count(verdict.life, 2.0) == 1
