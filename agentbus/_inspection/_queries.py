@@ -14,6 +14,7 @@ from .._concurrency._tasks import wait_for_event
 from .._support._subjects import Subjects
 from ..errors import DeadlineExceeded, NoResponders, Unauthorized
 from ..transports._interface import Denial, Headers, Transport
+from ..transports.nats._transport import NatsTransport
 from ._chain_search import Chain
 from ._discovery import Census
 
@@ -119,16 +120,20 @@ class CommandConnection:
         timeout_s: float,
         census: Census | None = None,
         quiet_s: float | None = None,
+        required: bool = False,
     ) -> list[bytes]:
         """Collect replies until none has arrived for `quiet_s` (by default `QUIET_S`), or until the timeout.
 
         Args:
             census: counts the replies to a request to all agents. While replies are missing, each new reply restarts
                 the timeout.
+            required: whether a denial also raises without an identity. Otherwise, it looks like a timeout.
 
         Raises:
             Unauthorized: this identity may not publish to the subject.
         """
+        if required and isinstance(self.transport, NatsTransport):
+            self.transport.expect_denial(subject, self.next_inbox)
         answers = await self._gather(subject, body, timeout_s, census, quiet_s)
         for _, headers in answers:
             if isinstance(headers, Denial):

@@ -248,7 +248,7 @@ class NetworkFacts:
             if not self.fleet.vanished(node, epoch):
                 census.expect(self.realm, node, epoch)
         asked_s = time.time()
-        replies = await self.link.collect("$SRV.STATS", census.query, timeout_s=ANSWER_S, census=census)
+        replies = await self.link.collect("$SRV.STATS", census.query, timeout_s=ANSWER_S, census=census, required=True)
         if not self.node.transport.connected or self.node.connections != self._connections:
             return
         if not replies:

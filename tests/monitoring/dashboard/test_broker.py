@@ -407,3 +407,15 @@ async def test_a_full_mailbox_is_a_problem(server, tmp_path):
         for _ in range(5):
             await node.publish(Visit(page="home"))
         await view(page, "problems", lambda v: list(cards(v)) == ["dropped/counter/"])
+
+
+@pytest.mark.parametrize("denied", ["$SRV.>", "$SRV.STATS"])
+async def test_denied_polls_of_the_agents_are_reported(tmp_path, denied):
+    user = {"user": "viewer", "password": "x", "permissions": {"publish": {"deny": [denied]}}}
+    server = NatsServer(tmp_path, extra=f"authorization: {json.dumps({'users': [user]})}").start()
+    try:
+        async with opened(tmp_path, f"nats://viewer:x@{server.where}") as page:
+            shown = await view(page, "problems", lambda shown: shown["complete"] or "Agents" in shown["unread"])
+    finally:
+        server.stop()
+    assert not shown["complete"]
