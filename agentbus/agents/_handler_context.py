@@ -70,7 +70,8 @@ class Context(Speaker):
     """Describes the message that a behavior is handling, and sends further messages.
 
     In an `@every` method or a start hook, the context has no message, so the attributes that describe the message are
-    empty, 0 or None. You may keep a context for as long as the agent runs.
+    empty, 0 or None. You may keep a context for as long as the agent runs. After a request's deadline, its context
+    cannot send requests or publish durable events.
 
     Messages that you send through a context record its message as their `cause`, and inherit its origin, user, budget,
     trace and deadline. See docs/guides/causes.md.

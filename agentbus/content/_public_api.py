@@ -87,7 +87,7 @@ class Content:
 
         Args:
             source: The path of a file or folder, bytes, or a stream of bytes.
-            readers: The agents and roles (``role:operator``) that may fetch it, by default all members.
+            readers: The agents and roles (``role:operator``) that may fetch it, by default all agents and operators.
             group: The group to encrypt it for. See `agentbus.security.sealing.GroupMember`.
             public: Whether ``agentbus content serve`` serves the content to anybody.
             replicas: The number of stores that should keep it.

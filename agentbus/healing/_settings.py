@@ -37,7 +37,7 @@ class Healing:
     continues after healing has cancelled its handler, but no longer counts against `work_limit`. If more than 64 such
     threads remain, the node restarts.
 
-    A restart of an agent creates a new instance, and does not count against `Supervision.max_restarts`. If a failing
+    A restart reinitializes the agent, and does not count against `Supervision.max_restarts`. If a failing
     agent still fails after its restart, and no copy succeeds, it is not restarted again for ten minutes. The healing
     log shows these decisions as the actions ``cancel``, ``restart-agent`` and ``report``.
 

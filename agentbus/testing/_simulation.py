@@ -280,8 +280,10 @@ class Simulation:
     def partition(self, *groups: Collection[str]) -> None:
         """Cut the network between groups of members, without notifying them. This replaces any earlier partition.
 
-        Members are as for `link`. A single group is cut off from all other members. With several groups, unlisted
-        members still reach everybody. Raises `ConfigurationError` if a member does not exist, or is in two groups.
+        Members are as for `link`. A single group is cut off from all other nodes, but still reaches the broker. With
+        several groups, unlisted members still reach everybody.
+
+        Raises `ConfigurationError` if a member does not exist, or is in two groups.
         """
         for group in groups:
             self._members.check(sorted(group))

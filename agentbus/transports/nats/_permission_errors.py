@@ -83,8 +83,9 @@ class PermissionErrorTracker:
             self.denied.append(subject)
         error_text = (
             f"this identity may not send to {subject!r}: its role does not allow it. To use a bucket or sharded job, "
-            "declare it with agentbus realm change. For a job, also pass --job to agentbus identity enroll. If an "
-            "older version created the realm, update its permissions with agentbus realm push."
+            "declare it with agentbus realm change (--bucket NAME=KEYS sets the writable keys). For a job, also pass "
+            "--job to agentbus identity enroll. If an older version created the realm, update its permissions with "
+            "agentbus realm push."
         )
         headers = Denial(
             {

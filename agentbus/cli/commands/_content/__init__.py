@@ -62,7 +62,7 @@ def _terms(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME,role:ROLE",
-        help="the agents and roles that may read the content; repeatable (default: all members of the realm)",
+        help="the agents and roles that may read the content; repeatable (default: all agents and operators)",
     )
     parser.add_argument(
         "--replicas",
