@@ -127,7 +127,8 @@ class CommandConnection:
         Args:
             census: counts the replies to a request to all agents. While replies are missing, each new reply restarts
                 the timeout.
-            required: whether a denial also raises without an identity. Otherwise, it looks like a timeout.
+            required: whether a denied request raises `Unauthorized` even if the connection has no identity. Otherwise,
+                such a denial looks like a timeout.
 
         Raises:
             Unauthorized: this identity may not publish to the subject.

@@ -45,7 +45,7 @@ class WatchConfig:
         warm: the third limit applies only after this many normal values.
         least: a comparison needs recent values from this many other agents of the group. An idle agent's last latency
             counts. With fewer, only error rates are checked, which are abnormal above 25% and three times the others'
-            median, or above 90% if there are no others. The rate is computed for each report.
+            median, or above 90% if there are no others. The error rate is computed separately for each report.
         persist_s: an accusation needs uninterrupted outliers for this long, and for at least 3 measurements.
         load_patience: multiplies `persist_s` and the 3 required measurements for "slow" and "overloaded", to tolerate
             bursts.

@@ -255,7 +255,7 @@ def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, id
     where = server.where
     if isinstance(error, TimeoutError):
         return NotConnected(
-            f"{where} did not complete the handshake within {timeout_s:.3g} s: check that it is a NATS server and not "
+            f"{where} did not complete the handshake within {timeout_s:.3g} s. Check that it is a NATS server and not "
             "overloaded, and whether it expects TLS first (tls_first=True) or an identity (--identity)"
         )
     if isinstance(error, ssl.SSLCertVerificationError) and identity and error.verify_code == _EXPIRED:
