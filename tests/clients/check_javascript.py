@@ -50,7 +50,7 @@ LINES = [
 """What the example prints. An event and an answer may come in either order."""
 
 KNOWN = 'const [boiler, subject] = [{ name: "boiler" }, "default.to.boiler.climate-Target"];'
-"""In a realm with identities only operators may look for agents."""
+"""In a realm with identities only operators and observers may look for agents."""
 
 
 @pytest.fixture(scope="session", autouse=True)

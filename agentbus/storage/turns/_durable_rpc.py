@@ -47,7 +47,7 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 ATTEMPTS = 10
-"""Maximum deliveries of a turn. The last delivery only marks the turn as failed."""
+"""The maximum number of attempts of a turn."""
 BACKOFF = Backoff(max_s=5.0)
 """The delay before a turn is delivered again after a storage failure. It is short, because a caller is waiting."""
 READERS = 4096
