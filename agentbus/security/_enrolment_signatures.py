@@ -49,7 +49,8 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
     enrolment = decode_enrolment(body)
     if enrolment.issuer not in issuers:
         raise NotYetTrusted(
-            f"node {enrolment.node!r}: its enrolment is not by the issuer of role {enrolment.role!r} that is known here"
+            f"node {enrolment.node!r}: its enrolment is not by the issuer of role {enrolment.role!r} that is known "
+            "here. After agentbus realm rotate, the receiver must renew its identity or be enrolled again"
         )
     if issuers[enrolment.issuer] != enrolment.role:
         raise Unauthorized(f"node {enrolment.node!r}: its enrolment is not by the issuer of role {enrolment.role!r}")

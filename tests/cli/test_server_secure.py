@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.errors import Unauthorized
+from agentbus.errors import ConfigurationError, Unauthorized
+from agentbus.security.realm import Layout, create
 from agentbus.security.realm._admission_config import AdmissionConfig, read_demands
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.transports.nats._transport import NatsTransport
@@ -76,8 +77,17 @@ async def test_ignored_options_are_named_in_warnings(tmp_path):
     assert new == ["--monitor-port", "--sync-interval"]
     config = tmp_path / "realm/servers/1/server.conf"
     config.write_text(config.read_text().replace("jetstream: {", 'jetstream: {"sync_interval": "always", '))
-    existing = await ignored("--host 127.0.0.2 --port 4223 --max-payload 3000000 --sync-interval always")
-    assert existing == ["--host", "--port", "--max-payload"]
+    existing = await ignored("--realm-name x --host 127.0.0.2 --port 4223 --max-payload 3000000 --sync-interval always")
+    assert existing == ["--realm-name", "--host", "--port", "--max-payload"]
+
+
+def test_errors_explain_a_nested_or_incomplete_realm(tmp_path):
+    folder = create(tmp_path / "realm", Layout(realm="plant"), now_s=1_800_000_000).folder
+    with pytest.raises(ConfigurationError, match=re.escape(f"the folder {folder}")):
+        RealmFolder(tmp_path)
+    (folder / "realm.json").unlink()
+    with pytest.raises(ConfigurationError, match="creation of a realm was interrupted"):
+        create(folder, Layout(realm="plant"), now_s=1_800_000_000)
 
 
 WORDS = ("--job", "forecast", "--escrow", "bank", "--bucket", "leases={agent}", "--bucket", "shared=>")

@@ -63,7 +63,9 @@ def configure(parser: ArgumentParser) -> None:
         metavar="TIME",
         help=f"how long to wait for replies (default: {TIMEOUT_S:g} s)",
     )
-    parser.add_argument("--follow", action="store_true", help="with log: keep printing new actions until Ctrl-C")
+    parser.add_argument(
+        "--follow", action="store_true", help="with log: keep printing each node's actions until Ctrl-C"
+    )
     parser.add_argument(
         "--fault",
         metavar="KIND",

@@ -25,7 +25,7 @@ apply only to a new realm, and --sync-interval and --monitor-port are ignored wi
 With --secure, the WebSocket is at wss://HOST:PORT. A page connects with the credentials of an identity, and the browser
 must trust the certificate authority in that identity's realm.ca. If only you use the page, it can ask for the identity
 with a file picker, but should not save it. To add a WebSocket to your own nats-server, copy the websocket line that
---config-only prints.
+--config-only prints without --secure.
 """
 
 from __future__ import annotations
@@ -301,6 +301,8 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     if (where / REALM).exists():
         realm = RealmFolder(where)
         check_founded(arguments, realm)
+        if arguments.realm_name not in ("default", realm.public.realm):
+            note(f"warning: --realm-name is ignored, because the realm in {where} is named {realm.public.realm!r}")
         return realm
     host = arguments.host
     limits = ServerLimits() if arguments.max_payload is None else ServerLimits(payload=arguments.max_payload)

@@ -70,6 +70,11 @@ def create(
     folder = Path(folder)
     if (folder / REALM).exists():
         raise ConfigurationError(f"{folder} holds a realm already, which is not overwritten. Choose another folder.")
+    if (folder / "offline" / "operator.nk").exists():
+        raise ConfigurationError(
+            f"{folder} holds keys, but no {REALM}. If the creation of a realm was interrupted, move the folder away "
+            f"and try again. Otherwise, restore {REALM} from a backup."
+        )
     if not 1 <= servers <= server_files.MAX_SERVERS:
         raise ConfigurationError("a realm has 1 to 9 servers")
     each = hosts_of_servers(hosts, servers)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
+from os.path import isfile
 from pathlib import Path
 from typing import Any, Self
 
@@ -156,7 +157,9 @@ class RealmState:
 
 def read_state(folder: Path) -> RealmState:
     """Reads ``realm.json`` in a folder. Raises `ConfigurationError`."""
-    text = read_secret(folder / REALM, "create a realm with agentbus realm init")
+    nested = folder / "realm"  # `agentbus server --secure` keeps its realm in this subfolder.
+    remedy = f"use the folder {nested}" if isfile(nested / REALM) else "create a realm with agentbus realm init"
+    text = read_secret(folder / REALM, remedy)
     try:
         machines: dict[str, Any] = (
             json.loads(read_secret(folder / MACHINES, "")) if (folder / MACHINES).exists() else {}

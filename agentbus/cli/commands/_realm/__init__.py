@@ -329,8 +329,8 @@ def _rotate_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--cut",
         action="store_true",
-        help="immediately invalidate everything that the previous key has signed, including identities; use this "
-        "option after the key has leaked",
+        help="invalidate everything that the previous key has signed, because that key has leaked. Servers apply this "
+        "at once, and each node when it renews its identity",
     )
     parser.add_argument(
         "--no-push",
@@ -353,7 +353,12 @@ def _rotate(arguments: Namespace) -> int:
     tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": updated})
     if arguments.role in realm.state.machine_roles:
         copy_machine_files(realm)
-    if arguments.role in ("joiner", "enroller") and realm.state.machines:
+    if arguments.role not in ("joiner", "enroller"):
+        note(
+            "warning: until a node renews its identity, it refuses messages from identities that the new key has "
+            "issued. Restart the nodes that use a join token, and enroll long-lived identities again."
+        )
+    elif realm.state.machines:
         when = "now" if arguments.cut else "before you rotate this role again"
         note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
     return 0

@@ -164,7 +164,7 @@ def check_founded(arguments: Namespace, realm: RealmFolder) -> None:
     if other := [f"--{word}" for word, equal in same.items() if getattr(arguments, word) and not equal]:
         raise UsageError(
             f"the realm in {realm.folder} was created with other values for {', '.join(other)}. Leave these "
-            "options out (see agentbus realm show), or create another realm with --data. The admission "
+            "options out, and use agentbus realm change, or create another realm with --data. The admission "
             "rules are in enroller/admission.json"
         )
 
