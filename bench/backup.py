@@ -46,8 +46,9 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports._interface import Inspecting
 from agentbus.transports.nats._snapshots import call, until_replicated
 
-from ._harness.site_network import PatientNode, until
+from ._harness.site_network import PatientNode
 from ._harness.slow_disk import SlowDisk
+from ._harness.waiting import poll_until
 
 EVENT_BYTES, FLUSH_S = 500, 0.003
 REALM, VALUE_BYTES, PATIENCE_S = "shop", 10_000, 120.0
@@ -232,7 +233,7 @@ async def report(node: Node, client: Client, till: Till, before: dict[str, int])
     bucket = await Bucket.open(node.transport, "packed", realm=REALM)
     with suppress(TimeoutError):
         async with asyncio.timeout(PATIENCE_S):
-            await until(lambda: {*events} <= {*till.orders}, PATIENCE_S)
+            await poll_until(lambda: {*events} <= {*till.orders}, PATIENCE_S)
             while not {*events} <= {*await bucket.keys()}:  # noqa: ASYNC110
                 await asyncio.sleep(1.0)
     books = await audit(node.transport, realm=REALM)

@@ -6,7 +6,7 @@ It measures the gas of anchors for logs of up to 10,000 records, and of 1,000 hi
 log that is rewritten and signed with the right key, and ``audit verify`` must then exit with 1.
 """
 
-# The local chain of the tests has no annotations, and the benchmark calls the contract directly.
+# The benchmark calls the contract directly.
 # pyright: basic
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from agentbus.errors import ChainFailed
 from agentbus.hire import hire, listings, priced
 from agentbus.ledger import Ed25519, Key, Reader
 from agentbus.observability import configure
-from tests.chain.local_chain import LocalChain, local_chain, write_log
-from tests.waiting import until
+from bench._harness.local_chain import LocalChain, local_chain, write_log
+from bench._harness.waiting import until
 
 RECORDS, CALLS, PRICE = 10_000, 1000, 10
 SIZES = (1, 2, 3, 4, 7, 8, 9, 100, 256, 257, 1000, 4097, 8191, 8193, 9999)

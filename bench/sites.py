@@ -30,7 +30,8 @@ from agentbus import Agent, Context, Message, Node, on
 from agentbus.observability._log_setup import configure as configure_logs
 
 from ._harness.broker import nats_server
-from ._harness.site_network import SiteNetwork, until
+from ._harness.site_network import SiteNetwork
+from ._harness.waiting import poll_until
 
 DOWN_S = 60.0
 AT_SITE, AT_HUB = 5000, 100
@@ -79,12 +80,12 @@ async def outage(kind: str, *, secure: bool = False, down_s: float = DOWN_S, at_
             network.node("north", "till", agents=[Books(site)]) as till,
         ):
             await asyncio.gather(sell(till, "before-site", 1), sell(office, "before-hub", 1))
-            await until(lambda: len(site) == len(hub) == 2)
+            await poll_until(lambda: len(site) == len(hub) == 2)
             uplink, began = network.uplinks["north"], time.monotonic()
             (uplink.silence if kind == "silent" else uplink.cut)()
             await asyncio.gather(sell(till, "site", at_site), sell(office, "hub", AT_HUB))
             with suppress(TimeoutError):
-                await until(lambda: len(site) >= at_site + 2 and len(hub) >= AT_HUB + 2, max(down_s, 30.0))
+                await poll_until(lambda: len(site) >= at_site + 2 and len(hub) >= AT_HUB + 2, max(down_s, 30.0))
             alone = len(site) - 2
             if kind == "killed":
                 await asyncio.sleep(down_s / 4)  # Delivery is at least once, so the acknowledgements must be stored.
@@ -95,7 +96,7 @@ async def outage(kind: str, *, secure: bool = False, down_s: float = DOWN_S, at_
             uplink.restore()
             began, total = time.monotonic(), at_site + AT_HUB + 2
             with suppress(TimeoutError):
-                await until(lambda: len(site) == len(hub) == total, CATCH_UP_S + 30)
+                await poll_until(lambda: len(site) == len(hub) == total, CATCH_UP_S + 30)
             catch_up_s = time.monotonic() - began
             await asyncio.sleep(2.0)  # A second copy would arrive now.
     twice = site.total() + hub.total() - len(site) - len(hub)
@@ -115,7 +116,7 @@ async def revocation(kind: str, down_s: float = DOWN_S) -> float:
                 raise RuntimeError("the node was disconnected although its site was offline")
             uplink.restore()
             began = time.monotonic()
-            await until(lambda: not till.transport.connected)
+            await poll_until(lambda: not till.transport.connected)
             return time.monotonic() - began
 
 
@@ -129,7 +130,7 @@ async def handling_times(others: Awaitable[object]) -> tuple[float, float]:
     async def timed(node: Node, word: str) -> float:
         began, wanted = time.monotonic(), len(handled) + TIMED
         await sell(node, word, TIMED)
-        await until(lambda: len(handled) >= wanted, poll_s=0.005)
+        await poll_until(lambda: len(handled) >= wanted, poll_s=0.005)
         return time.monotonic() - began
 
     with tempfile.TemporaryDirectory() as folder:

@@ -22,7 +22,6 @@ from dataclasses import replace
 from hashlib import sha256
 from itertools import count
 from pathlib import Path
-from typing import Any, cast
 
 from agentbus import Context, Node, rpc
 from agentbus.ledger import Folder, InBucket, Kind, Log, Record, Witness
@@ -173,13 +172,13 @@ async def decide(node: Node, number: int) -> float:
 
 async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) -> bool:
     """Kill one clerk after another, on three servers with identities."""
-    from tests.nats_server import free_port
-    from tests.security.machines.fleet import Fleet  # An earlier release cannot import this module.
+    from bench._harness.machine_fleet import Fleet  # An earlier release cannot import this module.
+    from bench._harness.nats_server import free_port
 
     layout = Layout(realm="bench", buckets=dict.fromkeys(("checkpoints", "log"), ("{agent}.>",)))
     ports, numbers = [free_port() for _ in range(6)], count()
     realm = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=3, machines=True)
-    fleet = cast("Any", Fleet(folder, realm=realm))
+    fleet = Fleet(folder, realm=realm)
     async with fleet, AsyncExitStack() as processes:
         await fleet.start()
         await fleet.admitted("first")

@@ -30,7 +30,8 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.votes import Clerk, propose
 
 from ._harness.processes import child
-from ._harness.site_network import HOST, PatientNode, Uplink, until
+from ._harness.site_network import HOST, PatientNode, Uplink
+from ._harness.waiting import poll_until
 from .child import Channel
 from .votes import KEYS, LOG, SIGNERS, Agreeing, Choice, charter_of
 
@@ -95,7 +96,7 @@ class Trial:
 
     async def _wait_for_progress(self) -> None:
         goal = (self.counts["link failures"] + self.counts["kills of the clerk"] + 1) * FAULT_EVERY - FAULT_EVERY // 2
-        await until(lambda: len(self.numbers) >= goal, DEADLINE_S, 0.005)
+        await poll_until(lambda: len(self.numbers) >= goal, DEADLINE_S, 0.005)
         await asyncio.sleep(self._rng.uniform(0, 0.02))
 
 
@@ -113,7 +114,7 @@ async def measure(proposals: int, *, with_ids: bool) -> bool:
                 faults = tasks.create_task(trial.cause_faults(cluster.url, Path(folder, "log"), link))
                 await asyncio.gather(*(trial.make_proposals(node) for _ in range(AT_ONCE)))
                 last = await propose(hall, CHARTER, Choice(value=-1), key=KEYS[0])
-                await until(lambda: all(voter.enacted >= last.number for voter in voters))
+                await poll_until(lambda: all(voter.enacted >= last.number for voter in voters))
                 faults.cancel()
                 link.restore()
             await link.close()

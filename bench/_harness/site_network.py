@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import os
 import subprocess
 import time
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Self
@@ -29,15 +28,10 @@ from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import die_with_parent
 from agentbus.transports.nats._transport import NatsTransport
 
+from .waiting import poll_until
+
 HOST = "127.0.0.1"
 PATIENCE_S = 120.0
-
-
-async def until(condition: Callable[[], object], timeout_s: float = PATIENCE_S, poll_s: float = 0.05) -> None:
-    """Wait until a function, which may be async, returns a true value."""
-    async with asyncio.timeout(timeout_s):
-        while not (await result if inspect.isawaitable(result := condition()) else result):  # noqa: ASYNC110
-            await asyncio.sleep(poll_s)
 
 
 class PatientNode(Node):
@@ -205,7 +199,7 @@ class SiteNetwork:
                 stderr=log,
                 preexec_fn=partial(die_with_parent, os.getpid()),  # noqa: PLW1509
             )
-        await until(lambda: "Server is ready" in self.log(place) or process.poll() is not None)
+        await poll_until(lambda: "Server is ready" in self.log(place) or process.poll() is not None)
         assert process.poll() is None, self.log(place)
 
     def kill(self, place: str) -> None:
@@ -255,4 +249,4 @@ class SiteNetwork:
 
         for place, other in (("hub", site), (site, "hub")):
             async with self.connection(place) as transport:
-                await until(partial(reached, transport, other))
+                await poll_until(partial(reached, transport, other))

@@ -49,7 +49,8 @@ from agentbus.security.realm._operator_folder import ENROLLER
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.site_network import SiteNetwork, until
+from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import poll_until
 from bench.dashboard import cpu_s
 
 from .back_office import Break, Quote, Render
@@ -98,7 +99,7 @@ async def measure(name: str, watch: Watch, cause: str, began_s: float | None = N
 
     async def took(named: Callable[[str], Awaitable[bool]]) -> str:
         with suppress(TimeoutError):
-            await until(lambda: named(cause), PATIENCE_S, poll_s=0.5)
+            await poll_until(lambda: named(cause), PATIENCE_S, poll_s=0.5)
             return f"{time.time() - start_s:.0f} s"
         return "never"
 
@@ -149,7 +150,7 @@ async def slow(folder: Path) -> None:
 
 async def full(folder: Path) -> None:
     async with shop(folder, SMALL) as (_, watch, billing, office):
-        await until(lambda: billing.handled > SMALL.max_messages)
+        await poll_until(lambda: billing.handled > SMALL.max_messages)
         await office.stop()
         await measure("full stream without a subscriber", watch, "No agent subscribes to billing")
 
@@ -228,9 +229,9 @@ async def silent(name: str, folder: Path) -> None:
                 await web.publish(Break(part=name))
             if name == "schema":
                 await watch.run_agents("bench.incidents.next_release:Pricing")
-            await until(is_logged, PATIENCE_S, poll_s=0.5)
+            await poll_until(is_logged, PATIENCE_S, poll_s=0.5)
             print(f"{name}: in the log after {time.time() - began_s:.0f} s; bar 60 s")
-            await until(lambda: watch.alerted(title), PATIENCE_S, poll_s=0.5)
+            await poll_until(lambda: watch.alerted(title), PATIENCE_S, poll_s=0.5)
             asking.cancel()
 
 
@@ -285,7 +286,7 @@ async def healthy(folder: Path) -> None:
         Watch(folder, "--url", cluster.url) as watch,
     ):
         await office.publish(Refund(number=1), durable=True)
-        await until(lambda: billing.handled * 300 > limits.max_bytes, 600, poll_s=1)
+        await poll_until(lambda: billing.handled * 300 > limits.max_bytes, 600, poll_s=1)
         first = (await office.transport.after(office.streams.log, ">", 0)).sequence  # pyright: ignore[reportOptionalMemberAccess]
         assert first > 1, "the stream is not at its limit"
         end_s, before, views, incomplete = time.monotonic() + HEALTHY_S, billing.handled, 0, 0
@@ -331,7 +332,7 @@ async def cost(folder: Path) -> None:
         assert not observer.unreadable
         sizes = f"{len(observer.cluster.streams)} streams and {len(observer.durables):,} durable names with backlogs"
         async with Watch(folder, "--url", cluster.url) as watch:
-            await until(lambda: len(watch.posts) >= NAMES, poll_s=1)
+            await poll_until(lambda: len(watch.posts) >= NAMES, poll_s=1)
             began_s, used_s = time.monotonic(), cpu_s([watch.dashboard])
             await asyncio.sleep(COST_S)
             whole = (cpu_s([watch.dashboard]) - used_s) / (time.monotonic() - began_s)

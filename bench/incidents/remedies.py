@@ -17,7 +17,7 @@ from typing import Any
 from agentbus import Agent, Context, Message, Node, Refused, on
 from agentbus.observability import configure
 from agentbus.testing import Cluster, Simulation
-from bench._harness.site_network import until
+from bench._harness.waiting import poll_until
 
 from .back_office import Doorman, Render, Renderer
 from .shop import Order
@@ -83,13 +83,13 @@ async def stuck(folder: Path) -> None:
             await watch.run_agents(f"{__name__}:Scanner", "--heal", "--node-name", name)
         for number in range(WARM_UP):
             await web.publish(Scan(number=number, seconds=SHORT_S), durable=True)
-        await until(lambda: len(progress.done) == WARM_UP)
+        await poll_until(lambda: len(progress.done) == WARM_UP)
         began_s = time.monotonic()
         for number in range(WARM_UP, WARM_UP + EVENTS):
             await web.publish(Scan(number=number, seconds=SHORT_S, hangs_on="a"), durable=True)
             await asyncio.sleep(0.1)
         blocked = WARM_UP + EVENTS - len(progress.done)
-        await until(lambda: len(progress.done) == WARM_UP + EVENTS, 180)
+        await poll_until(lambda: len(progress.done) == WARM_UP + EVENTS, 180)
         print(
             f"stuck: {blocked} events were handled elsewhere after {time.monotonic() - began_s:.0f} s; bar 90 s."
             f" Restarts of agents {watch.log().count('healing restarts an agent')},"

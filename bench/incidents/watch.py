@@ -19,7 +19,7 @@ from starlette.routing import Route
 import agentbus.monitoring
 from agentbus._web import WebServer, web_app
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.site_network import until
+from bench._harness.waiting import poll_until
 
 ALERTS = Path(agentbus.monitoring.__file__).with_name("config") / "alerts.yml"
 
@@ -57,7 +57,7 @@ class Watch:
             process = await self.start(
                 sys.executable, "-m", "agentbus", "run", *words, *self._link, stderr=log.fileno()
             )
-        await until(lambda: self.log().count("node started") > before)
+        await poll_until(lambda: self.log().count("node started") > before)
         return process
 
     def log(self) -> str:
@@ -101,7 +101,7 @@ class Watch:
         places = f"--config.file={config}", f"--storage.tsdb.path={self._folder / 'tsdb'}"
         await self.start("prometheus", *places, f"--web.listen-address=127.0.0.1:{port}")
         self._prometheus = await self._client(f"http://127.0.0.1:{port}")
-        await until(self._is_scraped, poll_s=0.5)
+        await poll_until(self._is_scraped, poll_s=0.5)
 
     async def _client(self, url: str) -> httpx.AsyncClient:
         return await self._stack.enter_async_context(httpx.AsyncClient(base_url=url, trust_env=False, timeout=30))

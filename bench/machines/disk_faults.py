@@ -27,10 +27,18 @@ from agentbus.errors import AgentBusError, StorageFailed
 from agentbus.security.realm import Layout, create
 from agentbus.security.realm._restore_access import streams_connection
 from agentbus.transports.embedded._server_guardian import free_port
-from agentbus.transports.nats._replica_comparison import compare_replicas
 from agentbus.transports.nats._snapshots import call, request
 from agentbus.transports.nats._transport import NatsTransport
 
+from .._harness.damaged_stores import (
+    blocks_of,
+    flipped_bit,
+    lost_file,
+    lost_records,
+    lost_tail,
+    until_complete,
+    zeroed_block,
+)
 from .figures import Figure, show
 
 STREAMS = {"log": ("agentbus_prod_log", "prod.log.order"), "bucket": ("KV_prod_checkpoints", "$KV.prod_checkpoints.a")}
@@ -41,51 +49,9 @@ TARGET_S = 120.0
 VICTIM = 3
 
 
-def flipped_bit(blocks: list[Path]) -> None:
-    content = bytearray(blocks[0].read_bytes())
-    content[len(content) // 2 + 100] ^= 1
-    blocks[0].write_bytes(content)
-
-
-def zeroed_block(blocks: list[Path]) -> None:
-    with blocks[0].open("r+b") as file:
-        file.seek(blocks[0].stat().st_size // 2)
-        file.write(bytes(4096))
-
-
-def lost_tail(blocks: list[Path]) -> None:
-    content = blocks[-1].read_bytes()
-    blocks[-1].write_bytes(content[: len(content) // 2 + 100])
-
-
-def lost_records(blocks: list[Path]) -> None:
-    """Cut the last file off exactly after its first record, so that all remaining checksums are right."""
-    content = blocks[-1].read_bytes()
-    blocks[-1].write_bytes(content[: int.from_bytes(content[:3], "little")])
-
-
-def lost_file(blocks: list[Path]) -> None:
-    blocks[0].unlink()
-
-
 FAULTS: dict[str, Callable[[list[Path]], None]] = {
     fault.__name__: fault for fault in (flipped_bit, zeroed_block, lost_tail, lost_records, lost_file)
 }
-
-
-def blocks_of(data: Path, stream: str) -> list[Path]:
-    """Return the files with a stream's messages, the oldest first."""
-    files = data.glob(f"jetstream/jetstream/*/streams/{stream}/msgs/*.blk")
-    return sorted((file for file in files if file.stat().st_size), key=lambda file: int(file.stem))
-
-
-async def until_complete(transport: NatsTransport, stream: str) -> None:
-    """Wait without a timeout until three replicas are complete."""
-    while True:
-        with suppress(AgentBusError):
-            if len((await compare_replicas(transport, stream)).complete) == 3:
-                return
-        await asyncio.sleep(0.5)
 
 
 class Servers:

@@ -13,7 +13,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
 from agentbus.errors import Closed, DefinitionError, SchemaMismatch, SubjectError
-from tests.waiting import until
+from bench._harness.waiting import until
 
 COUNT = 2000
 NamePart = UninterpretedOption.NamePart  # has required fields

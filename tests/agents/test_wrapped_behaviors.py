@@ -11,7 +11,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, every, on, rpc
 from agentbus.errors import DefinitionError
-from tests.waiting import until
+from bench._harness.waiting import until
 
 calls: list[str] = []
 

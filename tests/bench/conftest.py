@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bench._harness import processes
+from bench._harness.nats_server import NatsServer
 from tests.cli import forked
-from tests.nats_server import NatsServer
 
 
 @pytest.fixture(autouse=True)

@@ -39,10 +39,10 @@ from agentbus.runtime._jobs._bidder import HELD, OPEN
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Headers
 from agentbus.transports.memory._transport import MemoryTransport
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
-from tests.nats_server import NatsServer
-from tests.waiting import until
 from tests.wire import DEFAULT, Wire, wire
 
 

@@ -12,9 +12,9 @@ from agentbus import Node
 from agentbus.blackboard import Blackboard, local
 from agentbus.membership import Membership
 from agentbus.membership import local as members
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import python
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .team import TEAM, Courier, same
 

@@ -1,8 +1,7 @@
 import pytest
 
 from agentbus.chain import Chain
-
-from .local_chain import local_chain
+from bench._harness.local_chain import local_chain
 
 
 @pytest.fixture(scope="package")

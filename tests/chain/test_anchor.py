@@ -11,9 +11,8 @@ from agentbus.chain._client import DeployedContract
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, ChainFailed, ChainUnavailable, LedgerInvalid
 from agentbus.ledger import Ed25519, Key, Reader
-from tests.waiting import until
-
-from .local_chain import add_records, ledger_in, write_log
+from bench._harness.local_chain import add_records, ledger_in, write_log
+from bench._harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

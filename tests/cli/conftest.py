@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import HOUSE
-from tests.nats_server import NatsServer
 
 
 @pytest.fixture(scope="module")

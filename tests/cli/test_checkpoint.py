@@ -3,11 +3,11 @@
 import pytest
 
 from agentbus import Context, Node, on
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.runtime.singletons.journal import Journal, alternate
 from tests.runtime.singletons.test_upgrades import release
 from tests.runtime.singletons.till import Booked, Fare, PlainTill, Till, booked, pay
-from tests.waiting import until
 
 from .commands import agentbus
 

@@ -15,9 +15,9 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports._stream_specs import StreamSpec
+from bench._harness.realm_servers import Worker
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.security.realm.world import Worker
-from tests.waiting import until
 
 
 async def report(*words, status=0):

@@ -15,11 +15,11 @@ from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
 from tests.cli.commands import end, line, running
 from tests.cli.test_content import ABSENT, Shell
-from tests.nats_server import NatsServer
 from tests.security.realm.conftest import world, worlds
-from tests.security.realm.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import ContentFailed
+from bench._harness.nats_server import NatsServer
 from tests.cli.test_content import Shell
 from tests.content.trees import make
-from tests.nats_server import NatsServer
 
 
 @pytest.fixture

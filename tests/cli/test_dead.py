@@ -10,12 +10,12 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.declared._class_parser import number_of
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.declared.test_changed_types import declare
-from tests.nats_server import NatsServer
 from tests.security.realm.conftest import world, worlds  # noqa: F401
-from tests.security.realm.world import World
-from tests.waiting import until
 
 
 class Shop(Agent):

@@ -7,9 +7,9 @@ import json
 from agentbus import Node
 from agentbus._inspection._discovery import Census, StatisticsCensus, gaps, read_services
 from agentbus.transports import open_transport
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import agentbus
 from tests.cli.world import Echo
-from tests.nats_server import NatsServer
 
 
 def answer(name: str, *, realm: str = "city", epoch: str = "1", **more: str) -> bytes:

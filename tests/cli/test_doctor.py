@@ -16,12 +16,12 @@ from agentbus import Agent, Node, StreamLimits
 from agentbus.messaging._durable import _durable_stream_monitor as stream_watch
 from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
+from bench._harness.folders import map_files
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 from tests.cli import forked
 from tests.cli.commands import ROOT
-from tests.folders import map_files
-from tests.nats_server import NatsServer
-from tests.security.realm.world import World
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ import pytest
 from agentbus import Node
 from agentbus.security import Identity
 from agentbus.security._enrolment_renewal import NewcomerEvidence
+from bench._harness.machine_fleet import Fleet, eventually
+from bench._harness.nats_server import NatsServer
 from tests.entities.journal import Journal, note
-from tests.nats_server import NatsServer
-from tests.security.machines.fleet import Fleet, eventually
 
 from .commands import agentbus
 from .tabs import RefundingTabs, Tabs, balance, charge

@@ -11,9 +11,9 @@ from agentbus.faults import LYING, SLOW, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership, local
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus, line, running
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 
 def node(server: NatsServer, realm: str, name: str) -> Node:

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Backoff, Context, Node, Refused, on, rpc
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.commands import Ended, agentbus, end, finish, line_with, running
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 TYPES = ("--import", "examples.climate.v1.climate_pb2")
 FOREVER = ("--rate", "50", "--duration", "3600", "--timeout", "1")

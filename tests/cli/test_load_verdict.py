@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Context, Node, on, rpc
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading
 from tests.cli.commands import Ended, agentbus
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,10 @@ import pytest
 
 from agentbus import Node
 from agentbus.membership import Membership, local
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.world import Thermostat
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

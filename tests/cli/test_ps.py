@@ -15,11 +15,11 @@ from agentbus import Agent, Context, HandlerFailed, Node, Supervision, on
 from agentbus._inspection._discovery import read_services
 from agentbus.cli.commands._ps import duration, fitted
 from agentbus.transports import open_transport
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.commands import DEADLINE_S, agentbus, end, environment, line, running
 from tests.cli.world import Courier, Echo, Thermostat
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 
 async def test_agents_are_shown_with_their_counts(server: NatsServer, realm: str) -> None:

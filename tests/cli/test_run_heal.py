@@ -19,10 +19,10 @@ from agentbus.cli.commands._run import _healing_of
 from agentbus.errors import RequestFailed, Unauthorized
 from agentbus.healing import Healer
 from agentbus.membership import Membership
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.workers import WAIT_S, command
 from tests.security.realm.conftest import world, worlds
-from tests.waiting import until
 
 __all__ = ["world", "worlds"]
 

@@ -20,9 +20,9 @@ from agentbus.detection import Detection
 from agentbus.ledger import Ledger
 from agentbus.storage.checkpoints import CheckpointedAgent
 from agentbus.storage.leases import Holder
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.workers import WAIT_S, command, fetch
-from tests.waiting import until
 
 SHOP = """
 import asyncio, os, pathlib, time

@@ -10,8 +10,8 @@ import subprocess
 from contextlib import asynccontextmanager, suppress
 from urllib.request import ProxyHandler, Request, build_opener
 
+from bench._harness.waiting import until
 from tests.cli.commands import environment, start
-from tests.waiting import until
 
 WAIT_S = 120.0
 

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.content._cid import RAW, Cid, cid_of
+from bench._harness.waiting import until
 from tests.content.store.blocks import damage
-from tests.waiting import until
 
 DATA = Random(1).randbytes(3 << 20)
 BLOCK = cid_of(RAW, DATA[1 << 20 : 2 << 20])

@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
+from bench._harness.nats_server import free_cluster_port
 from tests.cli import forked
-from tests.nats_server import free_cluster_port
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("identities", "operating-a-realm", "admission")]

@@ -17,10 +17,10 @@ from agentbus import Agent, Backoff, Context, DeadlineExceeded, Node, StreamLimi
 from agentbus._support._subjects import matches
 from agentbus.runtime._lifecycle import _duplicate_agent_detection
 from agentbus.storage import Bucket, Put
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 
 from ..cli.tabs import Tabs, balance, charge
-from ..nats_server import NatsServer
-from ..waiting import until
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "guides" / "own-nats.md").read_text()

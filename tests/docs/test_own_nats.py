@@ -21,9 +21,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, on
 from agentbus.security.realm._certificates import authority, server_certificate
-
-from ..nats_server import binary
-from ..waiting import until
+from bench._harness.nats_server import binary
+from bench._harness.waiting import until
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "own-nats.md").read_text()
 [CONFIGURATION] = re.findall(r"^```conf\n(.*?)^```$", PAGE, re.M | re.S)

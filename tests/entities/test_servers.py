@@ -6,7 +6,7 @@ from agentbus import Node
 from agentbus.errors import Unauthorized
 from agentbus.messaging._durable._restore_marks import with_mark
 from agentbus.testing import Cluster
-from bench._harness.site_network import until
+from bench._harness.waiting import poll_until
 from tests.entities.journal import Journal, lines, note, published, status
 from tests.security.realm.conftest import worlds  # noqa: F401
 
@@ -26,7 +26,7 @@ async def test_three_servers_with_identities_carry_large_messages_and_dead_lette
         world.node("b", {"journal": Measuring(failing)}, names=("journal",)) as b,
         world.node("admin", role="operator") as admin,
     ):
-        await until(lambda: len(status(a).partitions) == len(status(b).partitions) == 8)
+        await poll_until(lambda: len(status(a).partitions) == len(status(b).partitions) == 8)
         await note(admin, "k", large)
         assert await lines(admin, "k") == []
         failing.clear()

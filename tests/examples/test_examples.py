@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from bench._harness.nats_server import NatsServer
 from tests.examples.programs import ROOT, Done, environment, run
-from tests.nats_server import NatsServer
 
 HELLO = "Hello, world! I am greeter, you are visitor."
 

@@ -14,7 +14,7 @@ from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.gateways import Gateway, _clients
 from agentbus.gateways._clients_file import add_client, hash_of, parse_clients
 from agentbus.security.approvals import Approvals
-from tests.security.realm.world import World
+from bench._harness.realm_servers import World
 
 from .shop import APPROVER, Shop, Stall, bearer, events, mcp_client, served
 

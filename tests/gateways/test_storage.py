@@ -16,8 +16,8 @@ from agentbus.gateways._clients_file import add_client
 from agentbus.gateways._store import GatewayStore
 from agentbus.security.realm import _permissions
 from agentbus.storage import Bucket
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus
-from tests.security.realm.world import World
 
 from .desk import PNG, Clerk, Door, office
 from .shop import bearer, mcp_client

@@ -17,8 +17,8 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm import Wanted
 from agentbus.users import User
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus
-from tests.security.realm.world import World
 
 from .desk import ROUTES, Clerk
 from .shop import bearer

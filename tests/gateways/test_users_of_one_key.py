@@ -14,7 +14,7 @@ from agentbus.gateways._clients_file import add_client, parse_clients
 from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Wanted
 from agentbus.users import User
-from tests.security.realm.world import World
+from bench._harness.realm_servers import World
 
 from .desk import ROUTES, Desk, Door, office
 from .shop import bearer

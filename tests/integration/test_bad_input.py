@@ -17,10 +17,10 @@ from agentbus.errors import HandlerFailed, NoResponders, SchemaMismatch, Subject
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, decode_frame, encode_frame, full_name
 from agentbus.transports._interface import Headers
 from agentbus.wire.v1.frame_pb2 import Frame as WireFrame
+from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 
 from ..left_over import deadlines_left
-from ..waiting import turns, until
 from ..wire import framed, wire
 
 PAYLOADS = 20_000

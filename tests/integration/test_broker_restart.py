@@ -8,10 +8,10 @@ from collections import Counter
 import pytest
 
 from agentbus import Agent, AgentBusError, Context, Node, StreamLimits, on, rpc
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.integration.conftest import restarted
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from agentbus import Agent, AgentBusError, Context, Node, on_stop
 from agentbus.errors import Closed
 from agentbus.messaging._encoding._serialization import Frame, decode_frame
 from agentbus.transports._interface import StoredMessage
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.integration.conftest import restarted
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 LANES = 50
 LOG = "default.log"

@@ -20,11 +20,11 @@ from agentbus import Agent, Backoff, Context, Node, Refused, Supervision, on, rp
 from agentbus.errors import Busy, SchemaMismatch
 from agentbus.observability._counters import Counters
 from agentbus.transports._interface import Headers
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 
-from ..nats_server import NatsServer
 from ..virtual_loop import run_virtually
-from ..waiting import until
 from ..wire import Wire, framed, wire
 
 JSON = {"Content-Type": "application/json"}

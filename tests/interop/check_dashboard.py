@@ -23,8 +23,8 @@ from agentbus import Node
 from agentbus.cli.commands._dashboard import _approval_options
 from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import Dashboard
+from bench._harness.nats_server import NatsServer
 from tests.monitoring.dashboard.shop import fail, troubled_shop
-from tests.nats_server import NatsServer
 
 AXE = Path(__file__).parents[2] / ".venv-browser/node_modules/axe-core/axe.min.js"
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]

@@ -19,13 +19,12 @@ from mcp.client.streamable_http import streamable_http_client
 from agentbus import Node
 from agentbus.gateways import Gateway, _responses
 from agentbus.gateways._clients_file import add_client
+from bench._harness.nats_server import free_port
+from bench._harness.nginx import nginx
 from tests.gateways.desk import office
 from tests.gateways.shop import bearer, mcp_client, served
 from tests.gateways.test_responses_api import Reader
 from tests.gateways.test_stop_and_retry import Yard
-from tests.nats_server import free_port
-
-from .nginx import nginx
 
 TOOLS = Path(__file__).parents[2] / ".venv-gateways"
 IN_BOTH = ("tools-list", "tools-call-simple-text", "tools-call-error", "dns-rebinding-protection")

@@ -17,12 +17,12 @@ from agentbus import HandlerFailed, Node
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus.monitoring import Monitor
 from agentbus.testing import Cluster
-from bench._harness.site_network import until
+from bench._harness.nats_server import free_port
+from bench._harness.waiting import poll_until
 from bench.incidents.shop import Billing, Order
 from bench.incidents.watch import Watch
 from tests.cli.tabs import Tabs
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat, get
-from tests.nats_server import free_port
 
 CONFIG = Path(agentbus.monitoring.__file__).with_name("config")
 ALERTS = CONFIG / "alerts.yml"
@@ -143,6 +143,6 @@ async def test_a_backlog_without_a_subscriber_fires_an_alert_that_names_it(tmp_p
             pass
         async with Node(cluster.url) as shop:
             await shop.publish(Order(number=1), durable=True)
-        await until(lambda: watch.alerted("No agent subscribes to billing"), poll_s=0.2)
+        await poll_until(lambda: watch.alerted("No agent subscribes to billing"), poll_s=0.2)
         assert [each["labels"]["alertname"] for each in await watch.alerts()] == ["AgentbusNoSubscriber"]
         promtool("check", "metrics", text=(await watch.page.get("/metrics")).text)

@@ -22,11 +22,12 @@ from agentbus.security import Credentials, Identity
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.storage import Bucket
-from bench._harness.site_network import PatientNode, SiteNetwork, until
+from bench._harness.machine_fleet import Fleet
+from bench._harness.nats_server import binary, free_cluster_port, free_port
+from bench._harness.site_network import PatientNode, SiteNetwork
+from bench._harness.waiting import poll_until
 from bench.sites import Books, Outage, Sale, outage, sell
 from tests.entities.journal import Journal, lines, note, published
-from tests.nats_server import binary, free_cluster_port, free_port
-from tests.security.machines.fleet import Fleet
 
 DAY_S = 86400
 
@@ -68,7 +69,7 @@ async def an_entity_has_one_home_among_the_sites(tmp_path):
         async def arrived():
             return await published(client) == {"k": ["x", "ring x"]}
 
-        await until(arrived)
+        await poll_until(arrived)
         assert await lines(client, "k") == ["x", "ring x"]
         network.uplinks["north"].cut()
         await home.remove("journal")
@@ -86,14 +87,14 @@ async def revoke_names_an_offline_site_which_follows_later(tmp_path):
         (record,) = await agentbus("identity", "revoke", "till", "--realm-dir", tmp_path)
         assert (record["sites_waiting"], till.transport.connected) == (["north"], True)
         network.uplinks["north"].restore()
-        await until(lambda: not till.transport.connected)
+        await poll_until(lambda: not till.transport.connected)
         # A changed account must not take away the subjects by which each end reaches the other end's streams.
         for pushed in (False, True):
             if pushed:
                 await agentbus("realm", "push", tmp_path)
             for place, other in (("hub", "north"), ("north", "hub")):
                 async with network.connection(place) as transport:
-                    await until(partial(is_up, transport, place, other), poll_s=0.5)
+                    await poll_until(partial(is_up, transport, place, other), poll_s=0.5)
 
 
 async def a_site_reaches_a_hub_of_three_machines_after_a_revocation(tmp_path):
@@ -112,7 +113,7 @@ async def a_site_reaches_a_hub_of_three_machines_after_a_revocation(tmp_path):
                     assert record["sites_waiting"] == []
                 for place, other, url in (("hub", "north", ""), ("north", "hub", f"tls://127.0.0.1:{port}")):
                     async with connect_as(fleet.realm, "operator", int(time.time()), 60.0, url) as transport:
-                        await until(partial(is_up, transport, place, other, "plant"), poll_s=0.5)
+                        await poll_until(partial(is_up, transport, place, other, "plant"), poll_s=0.5)
         finally:
             site.kill()
             await site.wait()
@@ -130,7 +131,7 @@ async def ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, *, s
             north = await uplink_status(office.transport, "default", Placement("hub"), "north")
             return (north.link, north.at_site, north.at_hub) == ("up", 0, 0)
 
-        await until(idle, poll_s=0.5)
+        await poll_until(idle, poll_s=0.5)
         network.uplinks["north"].cut()
         await network.linked("north", up=False)
         await sell(till, "sale", 7)
@@ -140,8 +141,8 @@ async def ls_counts_waiting_events_and_rm_refuses_to_abandon_them(tmp_path, *, s
         with pytest.raises(Refused, match="--force"):
             await network.command("site", "rm", tmp_path, "north")
         network.uplinks["north"].restore()
-        await until(lambda: len(hub) == 7)
-        await until(idle, poll_s=0.5)
+        await poll_until(lambda: len(hub) == 7)
+        await poll_until(idle, poll_s=0.5)
         await network.command("site", "rm", tmp_path, "north")
         assert await listed(network, "hub") == {}
         if secure:
@@ -161,7 +162,7 @@ async def add_while_the_hub_is_down_is_completed_by_running_it_again(tmp_path):
         await network.linked("north")
         await network.add("north")
         async with network.node("hub", "office", agents=[Books(hub)]):
-            await until(lambda: len(hub) == 3)
+            await poll_until(lambda: len(hub) == 3)
         with pytest.raises(ConfigurationError, match="exists already"):
             await network.add("north")
 
@@ -178,18 +179,18 @@ async def a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk(tmp_
         async with network.node("north", "till", agents=[Books(site)]) as till:
             await sell(till, "first", 2)
             await till.publish(Sale(key="x" * 8_000_000), durable=True, timeout_s=60)  # It needs flow control.
-            await until(lambda: len(site) == 3)
+            await poll_until(lambda: len(site) == 3)
         network.uplinks["north"].restore()
-        await until(lambda: len(hub) == 3)
+        await poll_until(lambda: len(hub) == 3)
 
         network.kill("north")
         shutil.rmtree(network.home("north") / "jetstream")
         await network.start("north")
         async with network.connection("north") as transport:
-            await until(lambda: transport.stream_layout("agentbus_default_epochs"))
+            await poll_until(lambda: transport.stream_layout("agentbus_default_epochs"))
         async with network.node("north", "till-2") as till:
             await sell(till, "second", 2)
-            await until(lambda: len(hub) == 5)
+            await poll_until(lambda: len(hub) == 5)
 
 
 async def identities_at_a_site(tmp_path):
@@ -205,13 +206,13 @@ async def identities_at_a_site(tmp_path):
             network.node("hub", "office") as office,
         ):
             # The node obtains the site's reserve at once, and renews before it touches the reserve.
-            await until(lambda: identity.renewals)
+            await poll_until(lambda: identity.renewals)
             enrolled = Credentials.load(tmp_path / "till.id").enrolled
             assert enrolled.expires_s - enrolled.issued_s == 3 * DAY_S + 3600
             assert enrolled.expires_s - identity._renewal.due_s() > 3 * DAY_S
             # The mirror brings a voter set that is newer than the enrolment.
             network.identity("latecomer")
-            await until(lambda: identity.electorate.votes("latecomer"))
+            await poll_until(lambda: identity.electorate.votes("latecomer"))
             # The hub's buckets are reachable, and the site has its own bucket.
             await (await Bucket.open(till.transport, "seats", realm="default")).create("a1", b"Ada")
             assert (await (await Bucket.open(office.transport, "seats", realm="default")).get("a1")).value == b"Ada"
@@ -219,9 +220,9 @@ async def identities_at_a_site(tmp_path):
 
             (record,) = await agentbus("identity", "revoke", "till", "--realm-dir", tmp_path)
             assert record["sites_waiting"] == []
-            await until(lambda: not till.transport.connected)
+            await poll_until(lambda: not till.transport.connected)
 
-        await until(lambda: expired.credentials.enrolled.expires_s < time.time())
+        await poll_until(lambda: expired.credentials.enrolled.expires_s < time.time())
         dialled = []
 
         def wire(url, **settings):
@@ -274,9 +275,9 @@ async def healers_rehost_only_within_their_site(tmp_path):
             return {peer.node: peer.site for peer in seen_by.peers.alive()}
 
         everybody = {"office-1": "hub", "office-2": "hub", "till-1": "north", "till-2": "north"}
-        await until(lambda: sites(office) == sites(till) == everybody)
+        await poll_until(lambda: sites(office) == sites(till) == everybody)
         network.uplinks["north"].cut()
-        await until(lambda: {*sites(office).values()} == {"hub"} and {*sites(till).values()} == {"north"})
+        await poll_until(lambda: {*sites(office).values()} == {"hub"} and {*sites(till).values()} == {"north"})
         await asyncio.sleep(2.0)
     assert [(by, of) for by, of in taken if everybody[by] != everybody[of]] == []
 

@@ -30,7 +30,8 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.votes import Charter, Clerk, Voter, propose, votes
-from bench._harness.site_network import PatientNode, SiteNetwork, until
+from bench._harness.site_network import PatientNode, SiteNetwork
+from bench._harness.waiting import poll_until
 from tests.messaging.test_sites import Note, Reader, Writer, copying
 
 
@@ -142,14 +143,14 @@ async def test_an_outbox_that_overflows_offline_counts_the_lost_events_for_a_nod
                 return position is not None and str(stored.sequence).encode() in position.body
 
             await first.streams.ensure_seen()
-            await until(noted)
+            await poll_until(noted)
         network.uplinks["north"].cut()
         await network.linked("north", up=False)
         with capture_logs() as logs:
             async with network.node("north", "second", durable=limits) as second:
                 for _ in range(30):
                     await second.publish(Note(text="waiting"), durable=True)
-                await until(lambda: second.statistics().lost >= 20)
+                await poll_until(lambda: second.statistics().lost >= 20)
                 assert second.statistics().lost == 20
     assert sum(line["lost"] for line in said(logs, "the outbox dropped")) == 20
 
@@ -165,10 +166,10 @@ async def test_an_event_waits_for_its_content_without_using_an_attempt(tmp_path)
         await office.transport.ensure_stream(replace(content, exact=True))  # The site's content is not copied.
         await till.publish(Note(text="scan", data=bytes(2_000_000)), durable=True)
         await till.publish(Note(text="small"), durable=True)
-        await until(lambda: heard)
+        await poll_until(lambda: heard)
         assert heard == [("office", "small", 0, 1)]
         await set_up_streams(office.transport, "default", Placement("hub", sites=("north",)))
-        await until(lambda: len(heard) == 2)
+        await poll_until(lambda: len(heard) == 2)
         assert heard[1] == ("office", "scan", 2_000_000, 1)
         assert await office.dead_letters.ls() == []
 
@@ -178,7 +179,7 @@ async def test_the_hub_receives_the_events_of_a_site_that_starts_offline_with_an
     async with copying(tmp_path) as network, network.node("hub", "office", agents=[Reader(heard)]):
         async with network.node("north", "till") as till:
             await till.publish(Note(text="before"), durable=True)
-            await until(lambda: heard)
+            await poll_until(lambda: heard)
         network.kill("north")
         network.uplinks["north"].cut()
         (store,) = [path for path in network.home("north").iterdir() if path.is_dir()]
@@ -187,7 +188,7 @@ async def test_the_hub_receives_the_events_of_a_site_that_starts_offline_with_an
         async with network.node("north", "till") as till:
             await till.publish(Note(text="after"), durable=True)
         network.uplinks["north"].restore()
-        await until(lambda: len(heard) == 2)
+        await poll_until(lambda: len(heard) == 2)
     assert [each[1] for each in heard] == ["before", "after"]
 
 
@@ -197,18 +198,18 @@ async def test_two_logs_are_reported_and_an_existing_log_keeps_its_events_when_i
         with capture_logs() as logs:
             async with Node(hub, name="office", agents=[Reader(heard), Desk()]) as office, Node(leaf) as till:
                 await office.publish(Note(text="old"), durable=True)
-                await until(lambda: answers(till, "desk"))
+                await poll_until(lambda: answers(till, "desk"))
                 for _ in range(2):
                     await Bucket.open(till.transport, "seats", realm="default")
                 await till.streams.ensure()
-                await until(lambda: said(logs, "a leaf node and its hub"))
+                await poll_until(lambda: said(logs, "a leaf node and its hub"))
         assert "agentbus site" in said(logs, "a leaf node and its hub")[0]["remedy"]
         assert [line["bucket"] for line in said(logs, "other sites do not see")] == ["seats"]
 
         async with Node(hub, name="office", agents=[Reader(heard)]) as office:
             await set_up_streams(office.transport, "default", Placement("hub"))
             await office.publish(Note(text="new"), durable=True)
-            await until(lambda: len(heard) >= 2)
+            await poll_until(lambda: len(heard) >= 2)
             assert (await office.transport.stream_state(office.streams.log)).messages == 2
     assert [each[1] for each in heard] == ["old", "new"]
 
@@ -216,7 +217,7 @@ async def test_two_logs_are_reported_and_an_existing_log_keeps_its_events_when_i
 async def test_a_leaf_node_without_jetstream_blames_its_uplink(tmp_path):
     with leaf_pair(tmp_path, "office", 'default_js_domain: { "$G": office }') as (_, leaf, hub_process):
         async with Node(leaf, agents=[Desk()]) as shop:
-            await until(lambda: answers(shop, "desk"))
+            await poll_until(lambda: answers(shop, "desk"))
             hub_process.kill()
             for outcome in await asyncio.gather(
                 shop.request(Note(text="anna"), Note, to="desk"),
@@ -238,10 +239,10 @@ async def test_a_site_with_identities_has_large_events_turns_sessions_locks_and_
         for agent in ("desk", "seats"):
             await till.request(Note(text="anna"), Note, to=agent)
         await till.publish(Note(text="scan", data=bytes(2_000_000)), durable=True)
-        await until(admin.dead_letters.ls)
+        await poll_until(admin.dead_letters.ls)
         broken.clear()
         await admin.dead_letters.retry((await admin.dead_letters.ls())[0].number)
-        await until(lambda: heard)
+        await poll_until(lambda: heard)
     assert heard == [("till", "scan", 2_000_000, 1)]
 
 
@@ -276,7 +277,7 @@ async def test_a_ledger_a_sharded_job_a_clerk_and_a_coordinator_at_a_site_contin
             async def work(number):
                 await escrow.transfer(f"pays-{number}", "bank", "alice", 10)
                 await journal.put(0, b"5", message_id=str(number))
-                await until(is_complete, poll_s=0.25)
+                await poll_until(is_complete, poll_s=0.25)
                 assert (await propose(bank, charter, Note(text=str(number)), key=key, deadline_s=60)).number == number
                 async for _ in federation.rounds(number + 1):
                     pass

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from bench._harness.nats_server import free_cluster_port
 from tests.docs.test_tutorial import wait_for
-from tests.nats_server import free_cluster_port
 from tests.wheel import ROOT, build
 
 WINE = ROOT / ".venv-windows"

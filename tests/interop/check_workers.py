@@ -19,11 +19,11 @@ from agentbus.membership import Membership
 from agentbus.monitoring._dashboard import Dashboard
 from agentbus.security import Credentials
 from agentbus.security._signed_frame_format import parsed
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.conftest import server
 from tests.cli.workers import WAIT_S, command, fetch
 from tests.security.realm.conftest import world, worlds
-from tests.waiting import until
 
 from .worker_agents import Chat, Delegate, Deposit, Helper, Mill, Order, Payment, Who
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 
 @pytest.fixture(scope="module")

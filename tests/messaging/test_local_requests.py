@@ -15,8 +15,8 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus.approvals import Question, Settle
 from agentbus.errors import Closed, NotConnected
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
+from bench._harness.waiting import turns
 from tests.virtual_loop import run_virtually
-from tests.waiting import turns
 
 MARK: ContextVar[str] = ContextVar("MARK", default="none")
 

@@ -18,7 +18,8 @@ from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
-from bench._harness.site_network import HOST, PatientNode, SiteNetwork, Uplink, until
+from bench._harness.site_network import HOST, PatientNode, SiteNetwork, Uplink
+from bench._harness.waiting import poll_until
 from tests.runtime.singletons.test_stable_ids import Books, Order, Shop
 from tests.runtime.singletons.till import Till, pay
 
@@ -79,9 +80,9 @@ async def test_events_and_history_reach_both_places_and_a_large_event_takes_one_
             assert (office.site, till.site) == ("hub", "north")
             await till.publish(Note(text="scan", data=bytes(3_000_000)), durable=True)
             await office.publish(Note(text="price"), durable=True)
-            await until(lambda: len(heard) == 4)
+            await poll_until(lambda: len(heard) == 4)
             following = await follow_history(office.transport, "default", entries.append)
-            await until(lambda: {entry.node for entry in entries} == {"office", "till"})
+            await poll_until(lambda: {entry.node for entry in entries} == {"office", "till"})
             following.stop()
     notes = (("price", 0), ("scan", 3_000_000))
     assert sorted(heard) == [(node, *note, 1) for node in ("office", "till") for note in notes]
@@ -99,13 +100,13 @@ async def test_turns_and_returned_letters_stay_at_their_place(network):
         # The letter of this event fits into no single message when it is returned.
         size = till.transport.max_payload - 200
         await till.publish(Note(text="sale", data=bytes(size)), durable=True)
-        await until(till.dead_letters.ls)
+        await poll_until(till.dead_letters.ls)
         assert await office.dead_letters.ls() == []
         broken.clear()
         await till.dead_letters.retry((await till.dead_letters.ls())[0].number)
-        await until(lambda: len(heard) == 2)
+        await poll_until(lambda: len(heard) == 2)
         await till.publish(Note(text="last"), durable=True)
-        await until(lambda: len(heard) == 4)
+        await poll_until(lambda: len(heard) == 4)
         assert await office.transport.subjects(office.streams.log, ">") == {"default.log.sitetest-Note": 2}
     assert turns == ["till"]
     assert sorted(each[:2] for each in heard) == [(n, text) for n in ("office", "till") for text in ("last", "sale")]
@@ -141,7 +142,7 @@ async def test_a_lost_log_is_created_again_with_its_sources(network):
         deadline = asyncio.get_running_loop().time() + 30
         await till.transport._stream.api(f"STREAM.DELETE.{till.streams.log}", {}, "not deleted", deadline)
         await asyncio.gather(*(node.publish(Note(text=node.name), durable=True) for node in (till, office)))
-        await until(lambda: {each[1] for each in heard} == {"till", "office"})
+        await poll_until(lambda: {each[1] for each in heard} == {"till", "office"})
         log = await till.transport.stream_layout(till.streams.log)
     assert (log.subjects, set(log.sources)) == ((), {"", "hub"})
 
@@ -178,11 +179,11 @@ async def test_the_hub_counts_the_events_that_it_drops_while_a_site_is_offline(n
                 return position is not None and str(stored.sequence).encode() in position.body
 
             await office.streams.ensure_seen()
-            await until(noted)
+            await poll_until(noted)
             network.uplinks["north"].cut()
             for _ in range(30):
                 await office.publish(Note(text="waiting"), durable=True)
-            await until(lambda: office.statistics().lost >= 20)
+            await poll_until(lambda: office.statistics().lost >= 20)
             assert office.statistics().lost == 20
     drops = [line for line in logs if "the outbox dropped" in line["event"]]
     assert ({line["to"] for line in drops}, sum(line["lost"] for line in drops)) == ({"north"}, 20)
@@ -201,17 +202,17 @@ async def test_a_node_probes_after_a_reconnect_and_then_periodically(tmp_path, m
             stack.push_async_callback(proxy.close)
             node = await stack.enter_async_context(PatientNode(f"nats://{HOST}:{proxy.port}"))
             await node.streams.ensure()
-            await until(lambda: probes)
+            await poll_until(lambda: probes)
             proxy.cut()
-            await until(lambda: not node.transport.connected)
+            await poll_until(lambda: not node.transport.connected)
             await observer.flush()
             before = len(probes)
             proxy.restore()
-            await until(lambda: len(probes) > before)
+            await poll_until(lambda: len(probes) > before)
 
             monkeypatch.setattr(_site_monitor, "PROBE_S", 0.05)
             await node.publish(Note(text="first"), durable=True)  # Its probe ends the long pause.
-            await until(lambda: len(probes) > before + 5)
+            await poll_until(lambda: len(probes) > before + 5)
         assert (await observer.stream_state("agentbus_default_out")).messages == 1
 
 
@@ -230,7 +231,7 @@ async def test_checkpointed_singleton_refuses_a_candidate_at_another_site(networ
             with pytest.raises(ConfigurationError, match="are at the site 'north', but this node is at 'hub'"):
                 await office.add(Till())
             await first.stop()
-            await until(lambda: standby.numbers == [1])
+            await poll_until(lambda: standby.numbers == [1])
 
 
 async def test_event_that_is_handled_at_two_places_causes_two_events(network):
@@ -240,5 +241,5 @@ async def test_event_that_is_handled_at_two_places_causes_two_events(network):
         network.node("north", "till", agents=[shop := Shop(failures=1), places["north"]]),
     ):
         await office.publish(Order(), durable=True)
-        await until(lambda: len(shop.times) == 2 and all(len(set(books.ids)) == 2 for books in places.values()))
+        await poll_until(lambda: len(shop.times) == 2 and all(len(set(books.ids)) == 2 for books in places.values()))
     assert [len(books.ids) for books in places.values()] == [2, 2]

@@ -14,11 +14,11 @@ from agentbus.messaging._durable._realm_event_history import error_fields, follo
 from agentbus.observability._counters import Backlog
 from agentbus.security.realm import _permissions
 from agentbus.testing import Simulation
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat
-from tests.nats_server import NatsServer
-from tests.security.realm.world import World
-from tests.waiting import until
 
 
 async def history_of(node):

@@ -14,11 +14,11 @@ from agentbus import Agent, DeadlineExceeded, HandlerFailed, Node, on, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.errors import ConfigurationError
 from agentbus.monitoring import spans
+from bench._harness.nats_server import NatsServer, free_port
+from bench._harness.waiting import until
 from tests.cli.commands import end, environment, line_with, running
 from tests.monitoring.shop import Accountant, Assistant, Clerk, Courier, Library, Packer, chat, collector
-from tests.nats_server import NatsServer, free_port
 from tests.virtual_loop import run_virtually
-from tests.waiting import until
 
 TRACE, PARENT = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 

@@ -13,10 +13,10 @@ from agentbus._inspection._reported_problems import own_frame, with_reports
 from agentbus.runtime import _loop_watchdog
 from agentbus.runtime._discovery_protocol import NodeProblem
 from agentbus.testing import Simulation
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus, end, running
 from tests.monitoring.dashboard.test_dashboard import opened, view
-from tests.nats_server import NatsServer
-from tests.security.realm.world import World
 
 from .test_failing_calls import Parcel, Price, causes, logged, metric
 

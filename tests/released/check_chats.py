@@ -6,7 +6,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.conversations import Ask, Part
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 from .check_users import python, ready
 

@@ -10,8 +10,8 @@ from agentbus.security import _replay_claim_store
 from agentbus.security._replay_claim_records import TENTATIVE
 from agentbus.security._replay_claims import ClaimVerdict
 from agentbus.transports.nats._snapshots import request
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import line_with, python
-from tests.nats_server import NatsServer
 from tests.security.test_claim_contention import verdict
 from tests.security.test_replay_claim_store import desks
 

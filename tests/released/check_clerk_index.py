@@ -14,9 +14,9 @@ from agentbus.security import Identity
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import Bucket
 from agentbus.votes import Clerk, propose
+from bench._harness.machine_fleet import Fleet, eventually
+from bench._harness.nats_server import free_port
 from tests.cli.commands import environment, finish, line, python, start
-from tests.nats_server import free_port
-from tests.security.machines.fleet import Fleet, eventually
 from tests.votes import city
 from tests.votes.city import CHARTER, LOG, NAMES, SIGNERS, WITHOUT_WEST, Member, Use, ballot, witnesses
 from tests.votes.test_voting import NORTH, forge

@@ -1,10 +1,10 @@
 """One command adds an entity to a running realm of abe12dce, whose enroller keeps working: ``make released``."""
 
 from agentbus.security.realm import RealmFolder
+from bench._harness.machine_fleet import eventually
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus, finish, start
 from tests.cli.tabs import Tabs, Takings, balance, charge
-from tests.security.machines.fleet import eventually
-from tests.security.realm.world import World
 
 from .check_rollups import PROGRAM, RELEASE
 

@@ -14,8 +14,8 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Node
+from bench._harness.nats_server import NatsServer, free_cluster_port
 from tests.cli.commands import agentbus, environment
-from tests.nats_server import NatsServer, free_cluster_port
 
 from . import format4
 from .format4 import SOURCE, command, entries_of, joined, machines, running

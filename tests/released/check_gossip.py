@@ -8,9 +8,9 @@ from agentbus import Node
 from agentbus.aggregation import AggregationConfig, Aggregator
 from agentbus.detection import Alarms, Detection, DetectionConfig
 from agentbus.membership import Membership
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import finish, line_with, python, start
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .check_rollups import RELEASE
 

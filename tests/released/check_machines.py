@@ -11,9 +11,9 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Node
 from agentbus.security import Credentials, Identity
 from agentbus.security.realm import RealmFolder, serve_realm
+from bench._harness.machine_fleet import Fleet, now
+from bench._harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, finish, line, line_with, python, start
-from tests.nats_server import free_port
-from tests.security.machines.fleet import Fleet, now
 
 RELEASE = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], "ea65d06c")))
 APP = """

@@ -19,9 +19,9 @@ from agentbus.security.realm._join_token import JoinToken
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._machine_server import unpack
 from agentbus.security.realm._record_files import read_cache
+from bench._harness.machine_fleet import Fleet, eventually, now
+from bench._harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, finish, line, python, start
-from tests.nats_server import free_port
-from tests.security.machines.fleet import Fleet, eventually, now
 
 RELEASE = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], "abe12dce")))
 

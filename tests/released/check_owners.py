@@ -15,7 +15,7 @@ from agentbus import Node
 from agentbus.data import Count, Histogram, Mean, Sum, TableOwner, Terms, ask
 from agentbus.data._owner_folder import read_records
 from agentbus.errors import BudgetExceeded, ConfigurationError
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 RELEASE = Path(os.environ["AGENTBUS_RELEASED"], "ea65d06c")
 TERMS = (

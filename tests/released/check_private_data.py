@@ -15,13 +15,13 @@ from agentbus.data._codec import DataOffer, DescribeData
 from agentbus.errors import Unauthorized
 from agentbus.security.realm import RealmFolder
 from agentbus.storage.leases._leader_election import open_election_bucket
+from bench._harness.machine_fleet import eventually
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
 from tests.cli.commands import end, finish, line, start
 from tests.data.test_beacon import get, vcf
 from tests.data.test_beacon_ranges import query
 from tests.data.test_spent_totals import restore
-from tests.nats_server import NatsServer
-from tests.security.machines.fleet import eventually
-from tests.security.realm.world import World
 
 from .check_rollups import PROGRAM, RELEASE
 

@@ -1,11 +1,11 @@
 """The queries for problems and running handlers work beside a node of abe12dce: ``make released``."""
 
 from agentbus import Node
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus, finish, line_with, python, start
 from tests.monitoring.test_failing_calls import Parcel, metric
 from tests.monitoring.test_stuck_and_blocked import Archive
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .check_rollups import RELEASE
 

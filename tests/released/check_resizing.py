@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from agentbus.security.realm import RealmFolder
+from bench._harness.machine_fleet import Fleet
+from bench._harness.nats_server import free_cluster_port
 from tests.cli.commands import end, environment, finish, line, python, start
-from tests.nats_server import free_cluster_port
-from tests.security.machines.fleet import Fleet
 
 RELEASE = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], "abe12dce")))
 

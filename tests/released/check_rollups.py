@@ -4,9 +4,9 @@ import os
 from pathlib import Path
 
 from agentbus.security.enroller import _stream_provisioning
+from bench._harness.realm_servers import World
 from tests.cli.commands import environment, finish, start
 from tests.security.realm.test_write_isolation import connected, until_rollups
-from tests.security.realm.world import World
 from tests.security.realm.write_matrix import CHECKPOINTS, with_rollups
 
 RELEASE = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], "abe12dce")))

@@ -3,8 +3,8 @@
 import asyncio
 
 from agentbus import Node
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import line_with, python
-from tests.nats_server import NatsServer
 from tests.runtime.test_spread_requests import Printer, burst
 
 from .check_rollups import RELEASE

@@ -4,9 +4,9 @@ import asyncio
 from pathlib import Path
 
 from agentbus import Agent, Context, Message, Node, on, rpc
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import line_with, python
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .check_rollups import RELEASE
 

@@ -12,9 +12,9 @@ import pytest
 
 import agentbus
 from agentbus.security import KeyPair
+from bench._harness.nats_server import NatsServer
 from tests.gateways.shop import bearer
 from tests.gateways.test_oauth import running_issuer
-from tests.nats_server import NatsServer
 
 SOURCES = {"old": Path(os.environ["AGENTBUS_RELEASED"], "abe12dce"), "new": Path(agentbus.__file__).parents[1]}
 PROGRAM = """

@@ -13,7 +13,7 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Refused
 from agentbus.votes import propose
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 from . import council
 from .council import CHARTER, KEYS, Member, Motion, office

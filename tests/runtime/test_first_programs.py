@@ -19,8 +19,8 @@ from agentbus.membership import Membership
 from agentbus.runtime._lifecycle._duplicate_agent_detection import warn_of_duplicates
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
+from bench._harness.waiting import until
 from tests.cli.world import Echo
-from tests.waiting import until
 
 
 class Shop(Agent):

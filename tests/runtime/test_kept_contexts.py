@@ -5,7 +5,7 @@ from __future__ import annotations
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
-from tests.waiting import until
+from bench._harness.waiting import until
 
 COUNT = 60
 

@@ -18,9 +18,9 @@ from agentbus.errors import DefinitionError, StorageFailed, StorageFull, Unautho
 from agentbus.storage import Bucket
 from agentbus.storage.leases._rpc_key_locks import _canonical
 from agentbus.testing import Simulation
-from tests.nats_server import NatsServer
-from tests.security.realm.world import World
-from tests.waiting import until
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 
 
 def bank(act, key_scope="realm", key=lambda ask: ask.value.partition(" ")[0], **options):

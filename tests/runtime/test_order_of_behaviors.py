@@ -12,8 +12,8 @@ from typing import Any
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on, rpc
+from bench._harness.waiting import until
 from tests.virtual_loop import run_virtually
-from tests.waiting import until
 
 
 class Tally(Agent):

@@ -3,8 +3,8 @@
 import pytest
 
 from agentbus import Node
-from tests.nats_server import NatsServer
-from tests.waiting import until
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 
 
 @pytest.mark.slow

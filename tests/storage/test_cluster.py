@@ -13,8 +13,8 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster
 from agentbus.transports.nats import NatsTransport
 from agentbus.transports.nats._quorum import Leadership
-from tests.nats_server import NatsServer, free_port
-from tests.waiting import until
+from bench._harness.nats_server import NatsServer, free_port
+from bench._harness.waiting import until
 
 
 async def replicas_of(node, stream):

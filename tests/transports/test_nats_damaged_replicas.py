@@ -21,11 +21,11 @@ from agentbus.transports._current_reads import read_current
 from agentbus.transports.nats._quorum import from_leader
 from agentbus.transports.nats._replica_comparison import RangeCount, ReplicaComparer, compare_replicas, deficits
 from agentbus.transports.nats._snapshots import call, until_replicated
+from bench._harness.damaged_stores import flip_bit, stopped
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.damaged_stores import flip_bit, stopped
 from tests.monitoring.dashboard.test_broker import observer_of
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view
-from tests.waiting import until
 
 LOG, ALARM = "agentbus_shop_log", "a replica is damaged"
 SMALL_BLOCKS = 120_000

@@ -15,8 +15,8 @@ import structlog
 from agentbus.errors import NotConnected, Unauthorized
 from agentbus.security import KeyPair
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
+from bench._harness.nats_server import NatsServer
 from tests.event_loops import LOOP_FACTORIES
-from tests.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Heard, certificates, run_on_loopback, until

@@ -18,7 +18,7 @@ from agentbus.messaging._durable._durable_streams import DurableStreams
 from agentbus.storage import Bucket
 from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
 from agentbus.transports.nats._transport import NatsTransport
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import until

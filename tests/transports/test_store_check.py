@@ -17,9 +17,9 @@ from agentbus.transports.embedded._log_relay import LogRelay
 from agentbus.transports.embedded._store_check import BadBlock, find_bad_blocks
 from agentbus.transports.nats._snapshots import call, request
 from agentbus.transports.nats._transport import NatsTransport
-from bench.machines.disk_faults import blocks_of, flipped_bit, lost_tail, zeroed_block
+from bench._harness.damaged_stores import blocks_of, flipped_bit, lost_tail, zeroed_block
+from bench._harness.waiting import until
 from tests.cli.commands import end, line, running
-from tests.waiting import until
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ from starlette.routing import Route
 
 from agentbus._web import WebServer, web_app
 from agentbus.errors import ConfigurationError
-from tests.waiting import until
+from bench._harness.waiting import until
 
 
 async def size(request):

@@ -17,8 +17,8 @@ from agentbus.errors import Refused, StorageFull
 from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S, DurableStreams, content_spec
 from agentbus.transport import StreamLimits
 from agentbus.transports._interface import StoredMessage, Transport
-from tests.nats_server import NatsServer
-from tests.waiting import until
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 
 LARGE = bytes(range(256)) * 12_000
 

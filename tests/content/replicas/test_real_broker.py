@@ -12,10 +12,10 @@ import pytest
 from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.membership import Membership, local
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 from tests.security.realm.conftest import world, worlds
-from tests.security.realm.world import World
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

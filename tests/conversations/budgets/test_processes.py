@@ -12,8 +12,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.conversations.budgets import Budget
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import agentbus
-from tests.nats_server import NatsServer
 
 from .world import Spender, spend
 

@@ -22,8 +22,8 @@ from agentbus.errors import (
     ModelRefused,
     ModelUnavailable,
 )
+from bench._harness.waiting import until
 
-from ...waiting import until
 from .asking import HELLO, KEY, LOOKUP, answer, served
 
 AT_ONCE = {"retry-after-ms": "1"}

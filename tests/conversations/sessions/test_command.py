@@ -12,8 +12,8 @@ from agentbus.conversations._chat_types import Call, Image, Said
 from agentbus.conversations.sessions import delete_session, read_session, session
 from agentbus.errors import StorageFull
 from agentbus.storage import Bucket
+from bench._harness.nats_server import NatsServer
 from tests.cli.commands import Ended, agentbus
-from tests.nats_server import NatsServer
 
 pytestmark = pytest.mark.slow
 

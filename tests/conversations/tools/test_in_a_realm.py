@@ -15,8 +15,8 @@ from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
+from bench._harness.realm_servers import World
 from tests.security.approvals.world import ANNA, say, waiting
-from tests.security.realm.world import World
 
 from .world import Library, Talker
 

@@ -15,9 +15,9 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Layout, Wanted, create
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
+from bench._harness.waiting import until
 from tests.monitoring.dashboard.test_broker import webhook
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view
-from tests.waiting import until
 
 from .test_incidents import Flag
 

@@ -30,9 +30,9 @@ from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats import _statistics
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .test_dashboard import act, opened, problems, view
 

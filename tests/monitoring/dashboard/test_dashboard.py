@@ -32,9 +32,9 @@ from agentbus.observability._counters import Backlog
 from agentbus.security import Identity
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm._permissions import Layout
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.cli.commands import end, line, running
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .shop import Cashier, Refund, Stock, fail, troubled_shop
 

@@ -13,9 +13,9 @@ from agentbus.messaging._encoding._stable_ids import HandlerRun, chosen_id
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from agentbus.transports.nats._snapshots import call
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.security.guards import guard
-from tests.waiting import until
 
 
 class Order(Message, package="test.ids"):

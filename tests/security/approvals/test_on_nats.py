@@ -20,10 +20,10 @@ from agentbus.errors import Refused
 from agentbus.security import Enrolment, KeyPair, signed_enrolment
 from agentbus.security.approvals import Approvals, WaitingCall, WaitingReply, WaitingRequest
 from agentbus.wire.v1.tools_pb2 import CallTool, ToolResult
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 from tests.cli.commands import agentbus, environment
-from tests.nats_server import NatsServer
-from tests.waiting import until
 
 from .world import ANNA, MALLORY, Recorder, Till, say, waiting
 

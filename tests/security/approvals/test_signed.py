@@ -13,11 +13,11 @@ from agentbus.errors import Busy
 from agentbus.limits import Limits, Rate
 from agentbus.security.approvals import Approvals
 from agentbus.testing import Simulation
+from bench._harness.realm_servers import World
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 from tests.cli.commands import agentbus
 from tests.security.guards import guard
 from tests.security.realm.conftest import world, worlds
-from tests.security.realm.world import World
 from tests.transports.nats_world import until
 from tests.wire import wire
 

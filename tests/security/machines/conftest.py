@@ -1,6 +1,6 @@
 import pytest
 
-from .fleet import Fleet
+from bench._harness.machine_fleet import Fleet
 
 
 @pytest.fixture(autouse=True)

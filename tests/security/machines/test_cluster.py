@@ -11,11 +11,10 @@ from agentbus.security import KeyPair
 from agentbus.security.realm._operator_folder import join_key, replace_join_key
 from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
 from agentbus.security.realm._site_folders import make_hub
+from bench._harness.machine_fleet import DAY_S, Fleet, eventually, now
+from bench._harness.nats_server import free_port
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.nats_server import free_port
-from tests.waiting import until
-
-from .fleet import DAY_S, Fleet, eventually, now
 
 pytestmark = pytest.mark.slow
 

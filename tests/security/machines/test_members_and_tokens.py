@@ -21,10 +21,10 @@ from agentbus.security.enroller._one_time_tokens import make_token, read_token
 from agentbus.security.realm import Layout, RealmFolder, Wanted, create, serve_realm
 from agentbus.security.realm._join_token import JoinToken
 from agentbus.security.realm._operator_folder import join_key
-from tests.folders import copy_folder
-from tests.nats_server import free_port
+from bench._harness.folders import copy_folder
+from bench._harness.machine_fleet import DAY_S, Fleet, now
+from bench._harness.nats_server import free_port
 
-from .fleet import DAY_S, Fleet, now
 from .test_joining import enrolled
 
 pytestmark = pytest.mark.slow

@@ -14,10 +14,9 @@ from agentbus.security.enroller import Enroller
 from agentbus.security.enroller._one_time_tokens import make_token, read_token
 from agentbus.security.realm import Layout, RealmFolder, create, serve_realm
 from agentbus.security.realm._admission_config import AdmissionConfig
+from bench._harness.machine_fleet import DAY_S, Fleet, now
+from bench._harness.nats_server import free_port
 from tests.cli.commands import agentbus
-from tests.nats_server import free_port
-
-from .fleet import DAY_S, Fleet, now
 
 pytestmark = pytest.mark.slow
 

@@ -25,11 +25,10 @@ from agentbus.security.realm._server_push_and_drift import connect_as, system_co
 from agentbus.security.realm._site_folders import make_hub
 from agentbus.transports.embedded._server_launcher import launch_server
 from agentbus.transports.nats._snapshots import call
+from bench._harness.machine_fleet import Fleet, eventually, now
+from bench._harness.nats_server import binary, free_cluster_port
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.nats_server import binary, free_cluster_port
-from tests.waiting import until
-
-from .fleet import Fleet, eventually, now
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from .world import World, Worlds
+from bench._harness.realm_servers import World, Worlds
 
 
 @pytest.fixture

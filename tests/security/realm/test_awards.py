@@ -9,10 +9,9 @@ import pytest
 
 from agentbus import Node, PeerId, lowest_bid
 from agentbus.security import Identity
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 from tests.bidding.cabs import Cab, Ride, Tour, Trip
-from tests.waiting import until
-
-from .world import World
 
 pytestmark = pytest.mark.slow
 

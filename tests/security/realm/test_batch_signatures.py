@@ -11,8 +11,8 @@ from agentbus.security import Guard
 from agentbus.security._enrolment_renewal import renewed
 from agentbus.security._signed_frame_format import parsed
 from agentbus.security.realm._operator_folder import RealmFolder
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
-from tests.waiting import until
 
 from .test_dead_letters import Shop
 

@@ -23,12 +23,12 @@ from agentbus.security.realm._stream_migration_to_cluster import grow
 from agentbus.storage import Bucket
 from agentbus.transports.nats._snapshots import request
 from agentbus.transports.nats._transport import NatsTransport
+from bench._harness.nats_server import NatsServer, free_port
+from bench._harness.realm_servers import Worker, World, Worlds
 from tests.cli.commands import agentbus
-from tests.nats_server import NatsServer, free_port
 from tests.transports.nats_world import until
 
 from .test_renewal import joined
-from .world import Worker, World, Worlds
 
 LAYOUT = Layout(realm="plant", buckets={"plans": ("{agent}.>",)}, jobs=("mill",), escrows=("bank",))
 

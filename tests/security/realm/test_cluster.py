@@ -9,9 +9,8 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
 from agentbus.security._enrolment_renewal import renewed
+from bench._harness.realm_servers import Worker, Worlds
 from tests.transports.nats_world import until
-
-from .world import Worker, Worlds
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,8 @@ from agentbus import Agent, Context, on
 from agentbus.errors import Unauthorized
 from agentbus.messaging._durable._dead_letters import RETURNED
 from agentbus.messaging._encoding._serialization import ReturnedEvent
-from tests.waiting import until
-
-from .world import World
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 
 
 class Shop(Agent):

@@ -30,11 +30,11 @@ from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, signing_key
 from agentbus.security.realm._registry_file import BOOKS, open_books, read_books
-from tests.folders import copy_folder
+from bench._harness.folders import copy_folder
+from bench._harness.realm_servers import World, Worlds
 from tests.transports.nats_world import until
 
 from ..test_votes import KIND, Ear, Says
-from .world import World, Worlds
 
 STREAM, SUBJECT = epochs_stream("plant"), epochs_subject("plant")
 

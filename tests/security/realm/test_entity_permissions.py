@@ -13,10 +13,11 @@ from agentbus.errors import ConfigurationError, Unauthorized
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._permissions import Layout, beside
 from agentbus.transports.nats._snapshots import call, list_streams
-from bench._harness.site_network import SiteNetwork, until
+from bench._harness.machine_fleet import eventually
+from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.cli.tabs import Tabs, Takings, balance, charge
-from tests.security.machines.fleet import eventually
 
 from .test_write_isolation import connected
 
@@ -76,7 +77,7 @@ async def test_entity_of_a_site_is_stored_only_there(tmp_path):
     async with SiteNetwork(tmp_path, secure=True, realm="plant") as network:
         await network.command("realm", "change", tmp_path, "--entity", "takings=north", "--entity", "orders=north")
         async with network.connection("north") as north, network.connection("hub") as hub:
-            await until(partial(bucket_size, north))
+            await poll_until(partial(bucket_size, north))
             assert not await bucket_size(hub)
         url = network.url("north")
         assert await rights(network.identity("shop", names=("orders",)), url, "north") == EVERYTHING

@@ -12,9 +12,8 @@ from agentbus.messaging._durable import _durable_streams as streams
 from agentbus.messaging._encoding._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import _replay_claim_pages as pages
 from agentbus.security import _replay_claim_store as positions
-from tests.waiting import until
-
-from .world import World
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,8 @@ from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, FORMER_S, RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._server_push_and_drift import push
+from bench._harness.realm_servers import Worker, World
 from tests.transports.nats_world import until
-
-from .world import Worker, World
 
 
 async def rotated(world: World, *, keep: bool = True) -> None:

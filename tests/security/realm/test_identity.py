@@ -20,9 +20,8 @@ from agentbus.security.realm._server_push_and_drift import push
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from agentbus.transports.nats._transport import NatsTransport
+from bench._harness.realm_servers import World
 from tests.transports.nats_world import until
-
-from .world import World
 
 
 def test_a_node_is_its_identity(world: World) -> None:

@@ -10,9 +10,8 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus.errors import ContentNotFound, Refused
-from tests.waiting import until
-
-from .world import World
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -7,8 +7,7 @@ import pytest
 from agentbus.errors import Unauthorized
 from agentbus.ledger import Ed25519, InBucket, Kind, Ledger, Record
 from agentbus.storage import Bucket
-
-from .world import Worlds
+from bench._harness.realm_servers import Worlds
 
 SIGNER = Ed25519("example.org/plant/hall")
 

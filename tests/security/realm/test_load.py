@@ -9,9 +9,8 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, rpc
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus
-
-from .world import World
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, on
-from bench._harness.site_network import until
+from bench._harness.waiting import poll_until
 
 
 class Failing(Agent):
@@ -44,12 +44,12 @@ async def test_a_write_is_stored_although_a_member_continues_the_earlier_ids(wor
         async def fail_once(number):
             size = 1_500_000 if kind == "content" else 0
             await office.publish(BytesValue(value=bytes(size + number)), durable=True, timeout_s=30)
-            await until(lambda: office.agent_statistics("till").behaviors["work"].dead_lettered == number)
+            await poll_until(lambda: office.agent_statistics("till").behaviors["work"].dead_lettered == number)
 
         pattern = "plant.dead.*" if kind == "dead" else f"plant.{kind}.office.>"
         await fail_once(1)
         guesses, sequence = set(), 0
-        await until(lambda: desk.transport.last(stream, pattern))
+        await poll_until(lambda: desk.transport.last(stream, pattern))
         while message := await desk.transport.after(stream, pattern, sequence):
             guesses, sequence = guesses | successors(message.message_id), message.sequence
         await asyncio.gather(*(shop.transport.store(f"plant.{kind}.shop.x", b"", message_id=each) for each in guesses))

@@ -10,9 +10,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import NoResponders
 from agentbus.transports._interface import NO_RESPONDERS
+from bench._harness.realm_servers import World
 from tests.transports.nats_world import until
-
-from .world import World
 
 
 class Slow(Agent):

@@ -22,10 +22,9 @@ from agentbus.security._enrolment_renewal import Renewal, RenewalConfig, join, r
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._server_push_and_drift import push
+from bench._harness.realm_servers import World, raises
 from tests.transports.nats_world import until
 from tests.virtual_loop import run_virtually
-
-from .world import World, raises
 
 SHORT = RenewalConfig(at=0.5, jitter=0.05, retry_s=0.2, timeout_s=2.0)
 EARLY = RenewalConfig(at=0.1, jitter=0.02, retry_s=0.2)

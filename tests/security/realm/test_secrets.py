@@ -21,14 +21,14 @@ from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._server_push_and_drift import push
+from bench._harness.folders import paths_in
+from bench._harness.realm_servers import World
 from tests.cli.commands import agentbus, environment, line, python
 from tests.file_access import is_private, let_others_read
-from tests.folders import paths_in
 from tests.transports.nats_world import until
 from tests.transports.server_world import command_lines
 
 from .test_revocation import _revoke
-from .world import World
 
 
 def secrets_of(folder: Path) -> dict[str, str]:

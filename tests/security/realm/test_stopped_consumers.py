@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from agentbus.transport import ConsumerSpec
-from tests.waiting import until
+from bench._harness.waiting import until
 
 from .test_write_isolation import LOG, connected
 

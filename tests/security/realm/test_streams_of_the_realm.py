@@ -14,9 +14,8 @@ from agentbus.errors import StorageFailed
 from agentbus.security.enroller._service import CONTENT_S, TICK_S, Enroller
 from agentbus.transports._interface import StreamSpec
 from agentbus.transports.memory._transport import MemoryTransport
+from bench._harness.realm_servers import World
 from tests.virtual_loop import run_virtually
-
-from .world import World
 
 
 def test_the_stream_of_large_events_is_tried_again_after_a_failure_at_a_change(

@@ -7,10 +7,10 @@ import pytest
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.security import Identity
-from tests.waiting import until
+from bench._harness.realm_servers import Worlds
+from bench._harness.waiting import until
 
 from .test_healing_fleet import HOSTED
-from .world import Worlds
 
 
 class Letter(Message, package="post"):

@@ -15,9 +15,10 @@ from agentbus.security.realm._permissions import Permissions
 from agentbus.storage import Bucket
 from agentbus.storage._backup._file import SavedMessage
 from agentbus.storage._backup._restoring import _replay_headers
-from bench._harness.site_network import SiteNetwork, until
+from bench._harness.nats_server import NatsServer
+from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import poll_until
 from tests.cli.test_doctor import doctor
-from tests.nats_server import NatsServer
 
 from .write_matrix import CHECKPOINTS, MEMBER, OWNER, allow_rollups, run_matrix, store_records, targets, with_rollups
 
@@ -38,14 +39,14 @@ async def until_rollups(operator, streams):
     async def reached():
         return await with_rollups(operator) == streams
 
-    await until(reached)
+    await poll_until(reached)
 
 
 async def harm_in(world, rollups=()):
     identities = world.identity("desk", "operator"), world.identity("office", **OWNER), world.identity("shop", **MEMBER)
     async with connected(identities[0]) as desk, connected(identities[1]) as office, connected(identities[2]) as shop:
         async with world.enroller():
-            await until(lambda: desk.last("agentbus_plant_epochs", ">"))
+            await poll_until(lambda: desk.last("agentbus_plant_epochs", ">"))
         for stream in rollups:
             await allow_rollups(desk, stream)
         await store_records(office, await targets(desk))
@@ -74,13 +75,13 @@ async def test_matrix_with_a_site_changes_no_record_of_another_member(tmp_path):
         network.connection("hub") as hub,
         network.connection("north") as north,
     ):
-        await until(lambda: hub.last("agentbus_plant_epochs", ">"))
+        await poll_until(lambda: hub.last("agentbus_plant_epochs", ">"))
         await network.enroller.stop()
         for desk in (hub, north):
             async with connected(network.identity("office", **OWNER), network.url(desk.domain)) as office:
                 await store_records(office, await targets(desk))
             for copy in (LOG, "agentbus_plant_content"):
-                await until(partial(desk.last, copy, ">"))
+                await poll_until(partial(desk.last, copy, ">"))
         async with connected(network.identity("shop", **MEMBER), network.url("hub")) as shop:
             assert await run_matrix(shop, hub) == set()
             assert await run_matrix(shop, north) == set()

@@ -28,15 +28,15 @@ from agentbus.storage import Bucket
 from agentbus.storage._backup import _saving
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
+from bench._harness.folders import total_size
+from bench._harness.nats_server import free_port
+from bench._harness.waiting import until
 from tests.cli.commands import ROOT, Ended, environment, finish, line, line_with, running, start
 from tests.file_access import is_private
-from tests.folders import total_size
 from tests.messaging.test_sites import copying
-from tests.nats_server import free_port
 from tests.runtime.singletons.till import PlainTill, pay
 from tests.security.realm.write_matrix import allow_rollups, with_rollups
 from tests.storage.backup.conftest import back_up, connected, restore, streams_of
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 WITHOUT_SECURITY = (

@@ -4,8 +4,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.storage._backup import _saving
+from bench._harness.machine_fleet import eventually
 from tests.cli.tabs import Tabs, Takings, balance, charge
-from tests.security.machines.fleet import eventually
 
 from .conftest import back_up, restore
 

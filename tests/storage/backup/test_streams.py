@@ -28,11 +28,11 @@ from agentbus.storage._backup._uploading import upload
 from agentbus.transports import _restore_check
 from agentbus.transports.nats._jetstream import JetStream
 from agentbus.transports.nats._snapshots import call
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.runtime.singletons.test_stable_ids import Books, Shop
 from tests.runtime.singletons.till import Till, booked, pay
 from tests.storage.backup.conftest import back_up, connected, quiet, restore, streams_of
-from tests.waiting import until
 
 
 class Interrupted(Exception):

@@ -6,11 +6,11 @@ import os
 import pwd
 import re
 import shutil
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from tests.nats_server import free_port
+from .nats_server import free_port
 
 ROOT = Path(__file__).parents[2]
 TEMPORARY = "".join(f"{kind}_temp_path {kind};\n" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
@@ -27,7 +27,7 @@ def configuration(port: int, gateways: Sequence[int], extra: str = "") -> str:
 
 
 @asynccontextmanager
-async def nginx(folder: Path, gateways: Sequence[int], extra: str = "") -> AsyncIterator[str]:
+async def nginx(folder: Path, gateways: Sequence[int], extra: str = "") -> AsyncGenerator[str]:
     """Yield the address of a proxy for the gateways at these two ports. `extra` is added to the `http` block."""
     port, program = free_port(), shutil.which("nginx") or ROOT / ".venv-gateways/nginx/bin/nginx"
     (folder / "nginx.conf").write_text(configuration(port, gateways, extra))

@@ -1,4 +1,4 @@
-"""A realm with a real nats-server, for tests: made, started, changed and stopped at will."""
+"""A realm with identities, whose real nats-servers the caller can start and kill."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 import socket
 import subprocess
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,8 @@ from agentbus.security.realm._creation import create
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
-from tests.nats_server import START_S, binary, free_cluster_port, free_port
+
+from .nats_server import START_S, binary, free_cluster_port, free_port
 
 
 class World:
@@ -104,7 +105,7 @@ class World:
         return Identity(self.credentials(node, role, names, **options))
 
     @asynccontextmanager
-    async def enroller(self, **options: Any) -> AsyncIterator[Enroller]:
+    async def enroller(self, **options: Any) -> AsyncGenerator[Enroller]:
         """A node with the enroller, which makes the realm's streams."""
         agent = Enroller(self.realm.enroller, **options)
         identity = Identity(Credentials.load(self.realm.enroller / ENROLLER))

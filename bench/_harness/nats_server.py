@@ -1,5 +1,8 @@
-"""A real nats-server for tests: on a free loopback port, with its own configuration and store, started and killed at
-will. The same port and store serve after a restart."""
+"""A real nats-server on a free loopback port, which the caller can configure, pause, kill and restart.
+
+The server keeps its port and its store when it is restarted. Its methods block, and its storage is limited. To measure
+speed, use the module `broker`, which runs a server with default settings.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ import time
 from pathlib import Path
 
 from agentbus.testing._nats_cluster import free_ports
-from tests.folders import is_stopped
+
+from .folders import is_stopped
 
 START_S = 60.0
 
