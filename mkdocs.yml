@@ -6,6 +6,7 @@ use_directory_urls: false
 exclude_docs: |
   *.py
   __pycache__/
+  /_reference/
 hooks:
   - docs/site_hooks.py  # adds the pages outside docs/ and the list of reference pages
 

@@ -21,7 +21,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.limits import Rate
 from agentbus.storage.leases import LeaseConfig
 from agentbus.transports._stream_specs import StreamLimits
-from tests.settings_classes import defined_classes, is_settings_class, settings_classes
+from docs._reference.settings_classes import defined_classes, is_settings_class, settings_classes
 
 EXAMPLES: dict[str, dict[str, Any]] = {
     "Absolute": {"width": 1.0},

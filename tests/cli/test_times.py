@@ -9,7 +9,7 @@ import pytest
 
 from agentbus.cli._common_options import duration, seconds, whole_seconds
 from agentbus.cli._main import COMMANDS, main, parse
-from tests.reference.commands import parser, verbs
+from docs._reference.commands import parser, verbs
 
 
 def times() -> Iterator[tuple[str, Action]]:

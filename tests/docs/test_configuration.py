@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ..reference.pages import PAGES
+from docs._reference.pages import PAGES
 
 PAGE = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text()
 TOLD = dict(re.findall(r"`(\w+)\(([^`]*=[^`]*)\)`:? ?", PAGE.partition("| config | presets |")[2].partition("\n\n")[0]))

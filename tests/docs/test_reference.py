@@ -10,11 +10,10 @@ import pytest
 
 import agentbus
 from agentbus import errors
-
-from ..reference import environment, pages
-from ..reference.__main__ import FOLDER, outdated
-from ..reference.api import Unclear
-from ..reference.errors import kinds
+from docs._reference import environment, pages
+from docs._reference.__main__ import FOLDER, outdated
+from docs._reference.api import Unclear
+from docs._reference.errors import kinds
 
 DOCS = FOLDER.parent
 CELL = re.compile(r"(?<!\\)\|")

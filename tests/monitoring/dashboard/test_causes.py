@@ -16,7 +16,7 @@ from agentbus.monitoring._dashboard._incidents import Incidents
 from agentbus.monitoring._dashboard._node_problems import count_replaced_nodes, node_problems
 from agentbus.observability._counters import Backlog, Outage
 from agentbus.transports.nats._statistics import FailedWrites
-from tests.reference.problems import ALERTS, alert_rules
+from docs._reference.problems import ALERTS, alert_rules
 
 RELEASED_ALERTS = {
     *("Disconnected", "AgentGivenUp", "AgentRestarts", "HandlersFail", "MessagesDropped", "QueueGrows"),

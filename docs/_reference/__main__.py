@@ -1,4 +1,4 @@
-"""``python -m tests.reference`` writes docs/reference/ and alerts.yml. With ``--check``, it compares the pages."""
+"""``python -m docs._reference`` writes docs/reference/ and alerts.yml. With ``--check``, it compares the pages."""
 
 from __future__ import annotations
 

@@ -17,9 +17,9 @@ from typing import Any
 import griffe
 
 from agentbus._support._validation import numeric_settings, setting_rule
-from tests.settings_classes import is_settings_class
 
 from .markdown import cell, code, table, text
+from .settings_classes import is_settings_class
 
 ROOT = Path(__file__).parents[2]
 UNITS = {"_s": "s", "_ms": "ms", "_us": "us", "bytes": "bytes", "per_s": "1/s"}

@@ -151,9 +151,9 @@ def read(folder: Path = ROOT / "agentbus") -> set[str]:
 def check(found: set[str]) -> None:
     """Raises `Unclear` for a variable that is read and not explained, or the other way round."""
     if missing := sorted(found - set(VARIABLES)):
-        raise Unclear(f"{', '.join(missing)}: read by the code: explain it in tests/reference/environment.py")
+        raise Unclear(f"{', '.join(missing)}: read by the code: explain it in docs/_reference/environment.py")
     if unread := sorted(set(VARIABLES) - found):
-        raise Unclear(f"{', '.join(unread)}: nobody reads it: take it out of tests/reference/environment.py")
+        raise Unclear(f"{', '.join(unread)}: nobody reads it: take it out of docs/_reference/environment.py")
 
 
 def page() -> Iterator[str]:
